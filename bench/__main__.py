@@ -26,13 +26,17 @@ def listing() -> str:
     width = max(map(len, MODULES)) + 2
     return "\n\n".join(
         "\n".join([f"{subject}:", *(f"  {name:{width}}{summary}" for name, summary in summaries.items())])
-        for subject, summaries in BENCHMARKS.items())
+        for subject, summaries in BENCHMARKS.items()
+    )
 
 
 def unknown(name: str) -> str:
     """Returns the error message for a name that is not a benchmark, with suggestions if there are any."""
-    similar = (list(BENCHMARKS.get(name, ())) or [known for known in MODULES if name in known]
-               or difflib.get_close_matches(name, MODULES))
+    similar = (
+        list(BENCHMARKS.get(name, ()))
+        or [known for known in MODULES if name in known]
+        or difflib.get_close_matches(name, MODULES)
+    )
     suggestion = f" Did you mean {' or '.join(similar)}?" if similar else ""
     return f"There is no benchmark named {name!r}.{suggestion} `{COMMAND} --list` shows all names."
 
@@ -48,8 +52,9 @@ def main(arguments: list[str]) -> int:
         print(unknown(name), file=sys.stderr)
         return 2
     benchmark = importlib.import_module(MODULES[name])
-    parser = argparse.ArgumentParser(prog=f"{COMMAND} {name}", description=benchmark.__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog=f"{COMMAND} {name}", description=benchmark.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     benchmark.add_options(parser)
     benchmark.run(parser.parse_args(options))
     return 0

@@ -72,5 +72,6 @@ BENCHMARKS = {
     },
 }
 
-MODULES = {name: f"bench.{subject}.{name.replace('-', '_')}"
-           for subject, summaries in BENCHMARKS.items() for name in summaries}
+MODULES = {
+    name: f"bench.{subject}.{name.replace('-', '_')}" for subject, summaries in BENCHMARKS.items() for name in summaries
+}

@@ -45,8 +45,9 @@ class PromisesLost(CorruptFile):
     """
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"{what}; nothing was changed; rebuild this member from the other members with "
-                         "raftmft join --replace")
+        super().__init__(
+            f"{what}; nothing was changed; rebuild this member from the other members with raftmft join --replace"
+        )
         self.what = what
 
 
@@ -62,9 +63,11 @@ class MemberCloned(MemberRemoved):
     """Another host has continued as this host's member, so restarting this copy does not help."""
 
     def __init__(self) -> None:
-        super().__init__("this data directory is a clone of a member that another host runs; to add this host, empty "
-                         "the directory and run raftmft join; to replace the other host, stop it and run raftmft join "
-                         "--replace here")
+        super().__init__(
+            "this data directory is a clone of a member that another host runs; to add this host, empty "
+            "the directory and run raftmft join; to replace the other host, stop it and run raftmft join "
+            "--replace here"
+        )
 
 
 class NodeUnreachable(RaftmftError):

@@ -18,8 +18,10 @@ from raftmft.errors import ConfigError
 SEND_EVERY_MS = 1000
 PARENT = "traceparent"
 """The key under which a worker's request names its parent span (W3C Trace Context)."""
-_SESSION_PLUGINS = ("OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
-                    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER")
+_SESSION_PLUGINS = (
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",
+)
 Span = Any
 """A span of the library."""
 _NOTHING = nullcontext()
@@ -43,8 +45,10 @@ def start(endpoint: str, service: str, member: str, proxy: Sequence[str] = ("", 
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
     except ImportError:
-        raise ConfigError("traces_endpoint needs OpenTelemetry; install raftmft with ./scripts/install, or remove "
-                          "the setting from raftmft.toml") from None
+        raise ConfigError(
+            "traces_endpoint needs OpenTelemetry; install raftmft with ./scripts/install, or remove "
+            "the setting from raftmft.toml"
+        ) from None
     if not urlsplit(endpoint).path.strip("/"):
         endpoint = f"{endpoint.rstrip('/')}/v1/traces"
     about = {"service.name": service, "service.instance.id": member, "service.version": __version__}
@@ -86,8 +90,7 @@ def carried(args: dict[str, Any]) -> dict[str, Any]:
 
 
 def begin(name: str, parent: Span | None, **attributes: str | int) -> Span:
-    """Starts a child of `parent`, or of this task's current span. Call this only while tracing is on, and `end` later.
-    """
+    """Starts a child of `parent`, or of this task's current span. Call this only while tracing is on, and `end` later."""
     with within(parent):
         return tracer.start_span(name, attributes=attributes)
 

@@ -16,9 +16,14 @@ from hypothesis.internal.conjecture import providers
 from tests.support import tiers
 from tests.support.suite import ports, slow_results
 
-pytest_plugins = ["tests.support.suite.databases", "tests.support.suite.durations", "tests.support.cluster.fixtures",
-                  "tests.support.cluster.host_faults",
-                  "tests.support.repository.fixtures", "tests.support.partners.fixtures"]
+pytest_plugins = [
+    "tests.support.suite.databases",
+    "tests.support.suite.durations",
+    "tests.support.cluster.fixtures",
+    "tests.support.cluster.host_faults",
+    "tests.support.repository.fixtures",
+    "tests.support.partners.fixtures",
+]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
@@ -32,10 +37,20 @@ MARKERS = (
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--quick", dest="part", action="store_const", const=tiers.QUICK,
-                     help="only the quick tier (tests/support/tiers.py)")
-    parser.addoption("--remaining", dest="part", action="store_const", const=tiers.REMAINING,
-                     help="only the tests that are not in the quick tier")
+    parser.addoption(
+        "--quick",
+        dest="part",
+        action="store_const",
+        const=tiers.QUICK,
+        help="only the quick tier (tests/support/tiers.py)",
+    )
+    parser.addoption(
+        "--remaining",
+        dest="part",
+        action="store_const",
+        const=tiers.REMAINING,
+        help="only the tests that are not in the quick tier",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -44,8 +59,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background job, whose programs would inherit it
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # How long an example takes says more of the machine than of the code. Only soaks try new examples each time.
-    hypothesis.settings.register_profile("raftmft", deadline=None, derandomize=not tiers.IN_SOAK,
-                                         suppress_health_check=[hypothesis.HealthCheck.too_slow])
+    hypothesis.settings.register_profile(
+        "raftmft", deadline=None, derandomize=not tiers.IN_SOAK, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    )
     hypothesis.settings.load_profile("raftmft")
     ports.claim()
     if IN_CI and config.option.part == tiers.QUICK:
@@ -80,7 +96,8 @@ def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
         return False
     part = tiers.part_of(marks, item.path, config.rootpath)
     assert part in tiers.parts_in(item.path, config.rootpath), (
-        f"--{part} cannot find {item.nodeid}: mark it in its own file")
+        f"--{part} cannot find {item.nodeid}: mark it in its own file"
+    )
     return config.option.part in (None, part)
 
 
@@ -134,5 +151,8 @@ def pytest_make_collect_report():
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reasons = Counter(_skip_reason(report).partition(": ")[0] for report in terminalreporter.stats.get("skipped", []))
     if reasons:
-        terminalreporter.write_line(f"skipped {reasons.total()}: {'; '.join(sorted(reasons))} "
-                                    "(as root, ./scripts/test --all installs the tools)", yellow=True)
+        terminalreporter.write_line(
+            f"skipped {reasons.total()}: {'; '.join(sorted(reasons))} "
+            "(as root, ./scripts/test --all installs the tools)",
+            yellow=True,
+        )

@@ -16,24 +16,35 @@ from tests.support.cluster.harness import Cluster
 pytestmark = pytest.mark.slow
 
 CHECKOUT = Path(__file__).parents[1]
-STARTS_PYTHON = re.compile(r"(?<!Path\()sys\.executable|from sys import|multiprocessing|ProcessPoolExecutor"
-                           r'|"(\S*/)?python[\d.]*",')
+STARTS_PYTHON = re.compile(
+    r"(?<!Path\()sys\.executable|from sys import|multiprocessing|ProcessPoolExecutor"
+    r'|"(\S*/)?python[\d.]*",'
+)
 UNSAFE_LINE = re.compile(r"python[\d.]*(?!\S)(?! -[IP] )( -\S+)* -[mc] (?!venv )")
 TRAP = "import os\nopen({marker!r}, 'a').write(__name__ + '\\n')\nos._exit(99)\n"
 
 
 def test_python_is_started_only_through_python_command() -> None:
     """deflate.py is also run as a script without site-packages, so it cannot import the function. It passes -I."""
-    found = {f"{path.relative_to(CHECKOUT)}: {line.strip()}" for path in (CHECKOUT / "raftmft").rglob("*.py")
-             if path.name != "interpreter.py" for line in path.read_text().splitlines()
-             if STARTS_PYTHON.search(line) and '[sys.executable, "-I", ' not in line}
+    found = {
+        f"{path.relative_to(CHECKOUT)}: {line.strip()}"
+        for path in (CHECKOUT / "raftmft").rglob("*.py")
+        if path.name != "interpreter.py"
+        for line in path.read_text().splitlines()
+        if STARTS_PYTHON.search(line) and '[sys.executable, "-I", ' not in line
+    }
     assert not found
 
 
 def test_units_and_deployment_files_start_python_safely() -> None:
     paths = [path for folder in ("raftmft/units", "deploy") for path in (CHECKOUT / folder).rglob("*")]
-    assert not [f"{path}: {line}" for path in paths if path.is_file() for line in path.read_text().splitlines()
-                if UNSAFE_LINE.search(line)]
+    assert not [
+        f"{path}: {line}"
+        for path in paths
+        if path.is_file()
+        for line in path.read_text().splitlines()
+        if UNSAFE_LINE.search(line)
+    ]
 
 
 def set_traps(folder: Path, *modules: str) -> Path:
@@ -46,7 +57,8 @@ def set_traps(folder: Path, *modules: str) -> Path:
 
 
 def test_a_cluster_and_its_workers_ignore_the_current_directory(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     marker = set_traps(tmp_path, "raftmft/__init__.py", "msgpack.py")
     monkeypatch.chdir(tmp_path)
     # As users start it: `python -m raftmft` itself would find the false package.
@@ -67,8 +79,10 @@ def test_python_m_raftmft_ignores_libraries_in_the_current_directory(tmp_path: P
 
 def test_a_restart_in_place_ignores_the_current_directory(tmp_path: Path) -> None:
     set_traps(tmp_path, "raftmft/__init__.py", "signal.py")
-    program = ("import sys; from raftmft.node.host.restart import start_again\n"
-               "sys.orig_argv[1:] = '-m', 'raftmft', '--version'; start_again(0)")
+    program = (
+        "import sys; from raftmft.node.host.restart import start_again\n"
+        "sys.orig_argv[1:] = '-m', 'raftmft', '--version'; start_again(0)"
+    )
     assert b"raftmft, version" in subprocess.check_output(python_command("-c", program), cwd=tmp_path)
 
 
@@ -78,6 +92,7 @@ def test_the_children_of_a_checkout_that_is_not_installed_run_that_checkout(tmp_
         shutil.copy(CHECKOUT / "raftmft" / name, tmp_path / "raftmft")
     (tmp_path / "raftmft/cli/main.py").write_text(
         "import subprocess\nfrom raftmft.interpreter import python_command\n"
-        "def main(): subprocess.run(python_command('-c', 'import raftmft; print(raftmft.__file__)'), cwd='/')\n")
+        "def main(): subprocess.run(python_command('-c', 'import raftmft; print(raftmft.__file__)'), cwd='/')\n"
+    )
     printed = subprocess.check_output([sys.executable, "-m", "raftmft"], cwd=tmp_path, text=True)
     assert printed == f"{tmp_path}/raftmft/__init__.py\n"

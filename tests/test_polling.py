@@ -83,8 +83,10 @@ async def test_a_descriptor_reused_within_a_batch_gets_no_event_of_its_predecess
         os.dup2(silent.fileno(), other)
         watches.append(poller.watch(other, lambda: calls.append("successor")))
 
-    watches = [poller.watch(socks[0].fileno(), lambda: replace_other(0)),
-               poller.watch(socks[1].fileno(), lambda: replace_other(1))]
+    watches = [
+        poller.watch(socks[0].fileno(), lambda: replace_other(0)),
+        poller.watch(socks[1].fileno(), lambda: replace_other(1)),
+    ]
     await trio.testing.wait_all_tasks_blocked()
     assert calls == ["original"]
     for watch in watches:
@@ -107,7 +109,8 @@ async def test_a_descriptor_that_stays_readable_starves_no_timer_and_leaves_noth
 
 
 async def test_a_paused_watch_is_silent_even_at_the_end_of_the_stream(
-        readable: Pair, autojump_clock: trio.testing.MockClock) -> None:
+    readable: Pair, autojump_clock: trio.testing.MockClock
+) -> None:
     sock, there = readable()
     received: list[bytes] = []
 

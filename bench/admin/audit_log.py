@@ -64,13 +64,29 @@ class Log:
     def _session(self, writer: AuditWriter) -> None:
         state, pick = self.state, self.random.randrange
         user = pick(USERS)
-        who = {"user": f"partner{user}", "member": f"5f3a9c0e7b21d84{pick(3)}", "session": state.index,
-               "address": f"10.0.{user >> 8}.{user & 255}:{pick(32768, 61000)}"}
-        a, b, c = ({"path": f"/orders/order-{pick(10**9)}.csv", "size": pick(1 << 24),
-                    "digest": self.random.randbytes(32).hex()} for _ in range(3))
+        who = {
+            "user": f"partner{user}",
+            "member": f"5f3a9c0e7b21d84{pick(3)}",
+            "session": state.index,
+            "address": f"10.0.{user >> 8}.{user & 255}:{pick(32768, 61000)}",
+        }
+        a, b, c = (
+            {
+                "path": f"/orders/order-{pick(10**9)}.csv",
+                "size": pick(1 << 24),
+                "digest": self.random.randbytes(32).hex(),
+            }
+            for _ in range(3)
+        )
         opened = {**c, "target": f"/:folder{user % FOLDERS}{c['path']}"}
-        for kind, more in ("login", {}), ("publish", a), ("publish", b), ("open", opened), ("read_end", c), (
-                "logout", {}):
+        for kind, more in (
+            ("login", {}),
+            ("publish", a),
+            ("publish", b),
+            ("open", opened),
+            ("read_end", c),
+            ("logout", {}),
+        ):
             state.index += 1
             state.now_ms += pick(6000)
             writer.record(kind, **who, **more)
@@ -102,15 +118,24 @@ class Log:
             "an unknown user": lambda: audit.query(user="nobody", newest=True),
             "a step of a search": lambda: audit.search(contains="nowhere"),
             "a folder's readers, 30 days": lambda: who_did(
-                audit, AuditQuery(kind="open", folder="folder1", since=now - 720 * HOUR_MS),
-                self.world.machine.users.names),
+                audit,
+                AuditQuery(kind="open", folder="folder1", since=now - 720 * HOUR_MS),
+                self.world.machine.users.names,
+            ),
             "prove": lambda: proofs.extend(prove(audit, audit.count, old["index"])[1]),
-            **({"verify": audit.verify} if verifies else {})}
-        return {"records": audit.count, "packs": len(audit.packs()), "state, bytes": os.path.getsize(copy),
-                "packs, bytes": sum(pack.size for pack in audit.packs()), "packing, s": round(self.packing_s, 1),
-                "snapshot, bytes": snapshot.size_bytes, "snapshot, ms": snapshot_ms,
-                **{f"{name}, ms": usual_ms(work) for name, work in asked.items()},
-                "proof without checkpoint, bytes": len(json_line(proofs[0]))}
+            **({"verify": audit.verify} if verifies else {}),
+        }
+        return {
+            "records": audit.count,
+            "packs": len(audit.packs()),
+            "state, bytes": os.path.getsize(copy),
+            "packs, bytes": sum(pack.size for pack in audit.packs()),
+            "packing, s": round(self.packing_s, 1),
+            "snapshot, bytes": snapshot.size_bytes,
+            "snapshot, ms": snapshot_ms,
+            **{f"{name}, ms": usual_ms(work) for name, work in asked.items()},
+            "proof without checkpoint, bytes": len(json_line(proofs[0])),
+        }
 
 
 def once_ms(work: Callable[[], object]) -> float:
@@ -129,8 +154,9 @@ def usual_ms(work: Callable[[], object]) -> float:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--records", type=int, default=10_000_000, help="records in the full log")
     parser.add_argument("--unpacked", type=int, default=1_000_000, help="records in the unpacked log")
-    parser.add_argument("--keep", type=int, default=int(OPTIONS[KEEP_RECORDS_KEY].default),
-                        help="value of audit.keep_records")
+    parser.add_argument(
+        "--keep", type=int, default=int(OPTIONS[KEEP_RECORDS_KEY].default), help="value of audit.keep_records"
+    )
     parser.add_argument("--verify", action="store_true", help="also time the verification of the whole hash chain")
     parser.add_argument("--dir", help="directory for the data, on a real disk (default: the temporary directory)")
 

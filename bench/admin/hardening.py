@@ -41,8 +41,14 @@ class Server(NamedTuple):
 
     async def connect(self, **options: Any) -> Any:
         """Opens a client connection."""
-        return await asyncssh.connect("127.0.0.1", self.port, known_hosts=None, config=None, agent_path=None, **{
-            "username": self.user, "client_keys": [self.key], **options})
+        return await asyncssh.connect(
+            "127.0.0.1",
+            self.port,
+            known_hosts=None,
+            config=None,
+            agent_path=None,
+            **{"username": self.user, "client_keys": [self.key], **options},
+        )
 
 
 def text(names: list[bytes]) -> str:
@@ -56,10 +62,15 @@ async def algorithms(server: Server) -> list[Row]:
     signatures = sorted(connection._server_sig_algs)
     connection.close()
     strict = b"kex-strict-s-v00@openssh.com"
-    return [("key exchange", text([name for name in kex if name not in (strict, b"ext-info-s")])),
-            ("strict key exchange (Terrapin)", "yes" if strict in kex else "no"),
-            ("ciphers", text(ciphers)), ("MACs", text(macs)), ("compression", text(compression)),
-            ("host key signatures", text(host_keys)), ("users' signatures", text(signatures))]
+    return [
+        ("key exchange", text([name for name in kex if name not in (strict, b"ext-info-s")])),
+        ("strict key exchange (Terrapin)", "yes" if strict in kex else "no"),
+        ("ciphers", text(ciphers)),
+        ("MACs", text(macs)),
+        ("compression", text(compression)),
+        ("host key signatures", text(host_keys)),
+        ("users' signatures", text(signatures)),
+    ]
 
 
 async def what_is_refused(server: Server) -> list[Row]:
@@ -71,8 +82,14 @@ async def what_is_refused(server: Server) -> list[Row]:
     def channel() -> Any:
         return asyncssh.channel.SSHClientChannel(connection, loop, "strict", None, "strict", 1 << 20, 32768)
 
-    for what, name in (("commands", "exec"), ("shells", "shell"), ("terminals", "pty-req"), ("variables", "env"),
-                       ("agent forwarding", "auth-agent-req@openssh.com"), ("X11 forwarding", "x11-req")):
+    for what, name in (
+        ("commands", "exec"),
+        ("shells", "shell"),
+        ("terminals", "pty-req"),
+        ("variables", "env"),
+        ("agent forwarding", "auth-agent-req@openssh.com"),
+        ("X11 forwarding", "x11-req"),
+    ):
         one = channel()
         await one._open(b"session")
         one._session = asyncssh.SSHClientSession()
@@ -111,8 +128,9 @@ async def siege(server: Server) -> list[Row]:
     held = []
     for _ in range(HALF_OPEN):
         try:
-            held.append(await asyncio.to_thread(
-                socket.create_connection, ("127.0.0.1", server.port), 5, ("127.0.0.2", 0)))
+            held.append(
+                await asyncio.to_thread(socket.create_connection, ("127.0.0.1", server.port), 5, ("127.0.0.2", 0))
+            )
         except OSError:
             break
     await asyncio.sleep(2)
@@ -127,8 +145,9 @@ async def siege(server: Server) -> list[Row]:
     for connection in held:
         connection.close()
     longest = f", the slowest in {max(took):.1f} s" if took else ""
-    return [(f"logins while {HALF_OPEN} connections of one client are unauthenticated",
-             f"{len(took)} of {HONEST}{longest}")]
+    return [
+        (f"logins while {HALF_OPEN} connections of one client are unauthenticated", f"{len(took)} of {HONEST}{longest}")
+    ]
 
 
 async def patience(server: Server) -> list[Row]:
@@ -182,8 +201,10 @@ def run(options: argparse.Namespace) -> None:
             cluster.start()
             sshd = Sshd(folder / "sshd")
             port = int(cluster.node("n1")["sftp"].rsplit(":", 1)[1])
-            servers = [Server(sshd.port, getpass.getuser(), str(folder / "sshd" / "user")),
-                       Server(port, "demo", cluster.about["users"][0]["key"])]
+            servers = [
+                Server(sshd.port, getpass.getuser(), str(folder / "sshd" / "user")),
+                Server(port, "demo", cluster.about["users"][0]["key"]),
+            ]
             theirs, ours = asyncio.run(both(servers, options.quick))
         finally:
             cluster.stop()

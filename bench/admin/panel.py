@@ -26,8 +26,16 @@ from raftmft.bench.cpu import cpu_s
 from tests.support.browser.people import Person, chromium
 from tests.support.cluster.harness import Cluster, wait_for
 
-PLACES = ("cluster", "users", "users?text=-7", "sessions", "sessions?text=-7", "files?path=/demo/folder-000000",
-          "audit", "audit?user=partner-7")
+PLACES = (
+    "cluster",
+    "users",
+    "users?text=-7",
+    "sessions",
+    "sessions?text=-7",
+    "files?path=/demo/folder-000000",
+    "audit",
+    "audit?user=partner-7",
+)
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < :count)"
 
 
@@ -38,13 +46,21 @@ def fill(state: Path, files: int) -> tuple[int, int]:
     with closing(sqlite3.connect(state)) as db, db:
         db.execute("PRAGMA journal_mode=OFF")
         for table, count, values in (
-                ("users", "users", "next_uid + i, 'partner-' || i, 0, NULL, 0, 0, 0, 1, 1, 0, 0, 0"),
-                ("sessions", "users", ":index + i, 'n2', 1, next_uid + i, '192.0.2.1:' || i, 'publickey', time_ms"),
-                ("audit", "records", ":index + i, 0, time_ms, 'publish', 'partner-' || (i % :users), '/in/file-' || i, "
-                                     "NULL, 'n1', '192.0.2.1:50000', 5, 4096, hex(audit_head), 'ok', audit_head")):
+            ("users", "users", "next_uid + i, 'partner-' || i, 0, NULL, 0, 0, 0, 1, 1, 0, 0, 0"),
+            ("sessions", "users", ":index + i, 'n2', 1, next_uid + i, '192.0.2.1:' || i, 'publickey', time_ms"),
+            (
+                "audit",
+                "records",
+                ":index + i, 0, time_ms, 'publish', 'partner-' || (i % :users), '/in/file-' || i, "
+                "NULL, 'n1', '192.0.2.1:50000', 5, 4096, hex(audit_head), 'ok', audit_head",
+            ),
+        ):
             db.execute(f"{NUMBERS} INSERT INTO {table} SELECT {values} FROM clock, n", {**given, "count": given[count]})
-        db.execute("UPDATE clock SET applied = applied + :records, audit_count = audit_count + :records, "
-                   "next_uid = next_uid + :users + 1", given)
+        db.execute(
+            "UPDATE clock SET applied = applied + :records, audit_count = audit_count + :records, "
+            "next_uid = next_uid + :users + 1",
+            given,
+        )
     return index + given["records"], placement
 
 
@@ -60,13 +76,19 @@ def page_ms(browser: Browser, person: Person, place: str, wanted: str = ".table 
     with browser.new_context() as context:
         person.sit_down(page := context.new_page())
         page.goto(f"{person.cluster.node('n1')['admin']}/#/{place}", wait_until="commit")
-        return float(page.evaluate("""async (wanted) => {
+        return float(
+            page.evaluate(
+                """async (wanted) => {
           while (!document.querySelector(wanted)) await new Promise(requestAnimationFrame);
-          return performance.now(); }""", wanted))
+          return performance.now(); }""",
+                wanted,
+            )
+        )
 
 
 def figures(cluster: Cluster, browser: Browser, rounds: int, span_s: float) -> Iterator[tuple[str, float]]:
     """Yields the name and median of each measurement."""
+
     def percent(address: str) -> float:
         page.goto(address)
         time.sleep(span_s / 10)
@@ -81,8 +103,9 @@ def figures(cluster: Cluster, browser: Browser, rounds: int, span_s: float) -> I
     for place in PLACES:
         yield f"{place}, ms", median(page_ms(browser, person, place) for _ in range(rounds))
     yield "a search through all records, ms", page_ms(browser, person, "audit?text=nowhere", ".empty:not([aria-busy])")
-    closed, opened = zip(*((percent("about:blank"), percent(cluster.node("n1")["admin"])) for _ in range(rounds)),
-                         strict=True)
+    closed, opened = zip(
+        *((percent("about:blank"), percent(cluster.node("n1")["admin"])) for _ in range(rounds)), strict=True
+    )
     yield "% of a core without a panel", median(closed)
     yield "% of a core with an open one", median(opened)
 

@@ -22,8 +22,10 @@ from pathlib import Path
 from tests.support.cluster.harness import Cluster
 
 COMMANDS = (("--version",), ("status",), ("user", "list"))
-LOADS = {"4 KiB files per second": ("4k:1", "8", ("puts_s", "gets_s")),
-         "16 MiB files, MB per second": ("16m:1", "2", ("up_mb_s", "down_mb_s"))}
+LOADS = {
+    "4 KiB files per second": ("4k:1", "8", ("puts_s", "gets_s")),
+    "16 MiB files, MB per second": ("16m:1", "2", ("up_mb_s", "down_mb_s")),
+}
 RUNS_PER_ROUND = 5
 
 
@@ -41,8 +43,24 @@ def seconds_of(words: tuple[str, ...], program: Path) -> float:
 
 def rate_of(load: str, seconds: int, program: Path) -> float:
     sizes, sessions, keys = LOADS[load]
-    result = json.loads(subprocess.check_output([program, "bench", "--dev", "3", "--sizes", sizes, "--sessions",
-                                                 sessions, "--duration", f"{seconds}s", "-o", "json"]))
+    result = json.loads(
+        subprocess.check_output(
+            [
+                program,
+                "bench",
+                "--dev",
+                "3",
+                "--sizes",
+                sizes,
+                "--sessions",
+                sessions,
+                "--duration",
+                f"{seconds}s",
+                "-o",
+                "json",
+            ]
+        )
+    )
     assert not result["errors"], result["errors"]
     return float(sum(result[key] for key in keys))
 
@@ -54,8 +72,17 @@ def compare(what: str, measure: Callable[[Path], float], file: Path, rounds: int
         for program in (file, environment) if number % 2 else (environment, file):
             values[program].append(measure(program))
     ours, theirs = (statistics.median(values[program]) for program in (file, environment))
-    print(json.dumps({"what": what, "single_file": round(ours, 3), "environment": round(theirs, 3),
-                      "ratio": round(ours / theirs, 2)}), flush=True)
+    print(
+        json.dumps(
+            {
+                "what": what,
+                "single_file": round(ours, 3),
+                "environment": round(theirs, 3),
+                "ratio": round(ours / theirs, 2),
+            }
+        ),
+        flush=True,
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -63,15 +90,27 @@ def run(options: argparse.Namespace) -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # it would slow down only the environment
     with tempfile.TemporaryDirectory() as folder:
         os.environ["RAFTMFT_RUNTIME_DIR"] = folder
-        print(json.dumps({"size_mb": round(file.stat().st_size / 1e6, 1), "environment_python": sys.version.split()[0],
-                          "first_start_s": round(seconds_of(("--version",), file), 1)}), flush=True)
+        print(
+            json.dumps(
+                {
+                    "size_mb": round(file.stat().st_size / 1e6, 1),
+                    "environment_python": sys.version.split()[0],
+                    "first_start_s": round(seconds_of(("--version",), file), 1),
+                }
+            ),
+            flush=True,
+        )
         cluster = Cluster(Path(folder, "cluster"), 1)
         try:
             cluster.start()
             for words in COMMANDS:
                 where = () if words == ("--version",) else ("--data-dir", str(Path(folder, "cluster/n1")))
-                compare(f"raftmft {' '.join(words)}, seconds", partial(seconds_of, (*words, *where)), file,
-                        RUNS_PER_ROUND * options.rounds)
+                compare(
+                    f"raftmft {' '.join(words)}, seconds",
+                    partial(seconds_of, (*words, *where)),
+                    file,
+                    RUNS_PER_ROUND * options.rounds,
+                )
         finally:
             cluster.destroy()
         for load in LOADS:

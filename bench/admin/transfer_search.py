@@ -63,10 +63,18 @@ SEARCHES: dict[str, dict[str, str]] = {
     "downloads, absent name": {"kind": "download", "name": "*nowhere*"},
     "folder": {"folder": "folder7"},
 }
-AUDIT_QUERIES = {"ordinary user": {"user": "partner7"}, "rare user": {"user": RARE_USER},
-                 "absent user": {"user": "nobody"}, "rare path": {"path": f"/orders/{RARE_NAME}"}}
-AUDIT_SEARCHES = {"ordinary user": {"user": "partner7"}, "rare user": {"user": RARE_USER},
-                  "rare name": {"contains": "annual report"}, "absent name": {"contains": "nowhere"}}
+AUDIT_QUERIES = {
+    "ordinary user": {"user": "partner7"},
+    "rare user": {"user": RARE_USER},
+    "absent user": {"user": "nobody"},
+    "rare path": {"path": f"/orders/{RARE_NAME}"},
+}
+AUDIT_SEARCHES = {
+    "ordinary user": {"user": "partner7"},
+    "rare user": {"user": RARE_USER},
+    "rare name": {"contains": "annual report"},
+    "absent name": {"contains": "nowhere"},
+}
 Fields = tuple[Any, ...]
 
 
@@ -84,10 +92,16 @@ def sessions(index: int, rare_at: int) -> Iterator[Fields]:
             size, digest = rng.getrandbits(22), rng.randbytes(32).hex()
             label = f"/:folder{number % FOLDERS}{path}" if not is_bulk and number < USERS // 4 else None
             steps.append(("open", path, label, 0, None, "ok, to write"))
-            steps.append(("publish", path, label, size, digest, "ok") if len(steps) > 2 or rng.random() > 0.01 else (
-                "upload_failed", path, label, size, None, "quota: the quota is used up"))
-        steps += [("open", path, label, size, digest, "ok"), ("read_end", path, None, size, digest, "ok"),
-                  ("logout", None, None, None, None, "closed")]
+            steps.append(
+                ("publish", path, label, size, digest, "ok")
+                if len(steps) > 2 or rng.random() > 0.01
+                else ("upload_failed", path, label, size, None, "quota: the quota is used up")
+            )
+        steps += [
+            ("open", path, label, size, digest, "ok"),
+            ("read_end", path, None, size, digest, "ok"),
+            ("logout", None, None, None, None, "closed"),
+        ]
         rare_at *= not is_rare
         for kind, its_path, target, *rest in steps:
             index, time_ms = index + 1, time_ms + rng.getrandbits(12)
@@ -111,13 +125,29 @@ def write_log(world: World, records: int, folder: Path) -> None:
             data = packs.encode(lines) or b""
             (folder / head.hex()).write_bytes(data)
             keys = {key for fields in batch for key in keys_of(dict(zip(FIELDS[:6], fields, strict=False)))}
-            db.execute("INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
-                last[0], count, len(batch), batch[0][0], last[0], batch[0][1], last[1], previous, head, bytes(32),
-                len(data), head))
+            db.execute(
+                "INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
+                (
+                    last[0],
+                    count,
+                    len(batch),
+                    batch[0][0],
+                    last[0],
+                    batch[0][1],
+                    last[1],
+                    previous,
+                    head,
+                    bytes(32),
+                    len(data),
+                    head,
+                ),
+            )
             db.execute("INSERT INTO audit_blooms VALUES (?,?)", (last[0], packs.bloom_of(keys)))
         else:
-            db.executemany("INSERT INTO audit VALUES (?,0,?,?,?,?,?,?,?,?,?,?,?,?)",
-                           [(*fields, chained) for fields, chained in zip(batch, hashes, strict=True)])
+            db.executemany(
+                "INSERT INTO audit VALUES (?,0,?,?,?,?,?,?,?,?,?,?,?,?)",
+                [(*fields, chained) for fields, chained in zip(batch, hashes, strict=True)],
+            )
         count += len(batch)
     state.audit_count, state.audit_head = count, head
     state.applied, state.now_ms = last[:2]
@@ -145,9 +175,13 @@ async def search_audit(client: Client, **query: Any) -> None:
 
 
 async def time_audit(client: Client) -> dict[str, float]:
-    asked = {**{f"query, {name}": partial(client.get, "/api/v1/audit", newest="true", **query)
-                for name, query in AUDIT_QUERIES.items()},
-             **{f"search, {name}": partial(search_audit, client, **query) for name, query in AUDIT_SEARCHES.items()}}
+    asked = {
+        **{
+            f"query, {name}": partial(client.get, "/api/v1/audit", newest="true", **query)
+            for name, query in AUDIT_QUERIES.items()
+        },
+        **{f"search, {name}": partial(search_audit, client, **query) for name, query in AUDIT_SEARCHES.items()},
+    }
     return {name: await usual_ms(work) for name, work in asked.items()}
 
 
@@ -166,8 +200,12 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
     write_log(world, records, folder)
     reader, path = AuditReader(world.machine.path, fetch), folder / "transfers.db"
     transfers = Transfers(path, world.state, world.barrier, reader)
-    client = Client([*TransfersApi(world.state, transfers).operations(),
-                     *AuditApi(world.state, world, reader, transfers.pack_filter).operations()])
+    client = Client(
+        [
+            *TransfersApi(world.state, transfers).operations(),
+            *AuditApi(world.state, world, reader, transfers.pack_filter).operations(),
+        ]
+    )
     without = await time_audit(client) if compares else None
     began_s, began_cpu_s = time.perf_counter(), cpu_s()
     async with trio.open_nursery() as nursery:
@@ -180,12 +218,18 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
     build_cpu_s, size = cpu_s() - began_cpu_s, sum(file.stat().st_size for file in folder.glob("transfers.db*"))
     (rare,) = (await client.get("/api/v1/transfers", user=RARE_USER, kind="download"))["transfers"]
     searches = {**SEARCHES, "absent name, since a time": {"name": "*nowhere*", "since": rare["time"]}}
-    return {"records": records, "build, s": round(build_s, 1), "build, CPU s": round(build_cpu_s, 1),
-            "index, bytes per record": round(size / records),
-            "transfer list, ms": {name: await usual_ms(partial(client.get, "/api/v1/transfers", **query))
-                                  for name, query in searches.items()},
-            "transfer show, ms": await usual_ms(partial(client.get, f"/api/v1/transfers/{rare['id']}")),
-            "audit without the index, ms": without, "audit with the index, ms": await time_audit(client)}
+    return {
+        "records": records,
+        "build, s": round(build_s, 1),
+        "build, CPU s": round(build_cpu_s, 1),
+        "index, bytes per record": round(size / records),
+        "transfer list, ms": {
+            name: await usual_ms(partial(client.get, "/api/v1/transfers", **query)) for name, query in searches.items()
+        },
+        "transfer show, ms": await usual_ms(partial(client.get, f"/api/v1/transfers/{rare['id']}")),
+        "audit without the index, ms": without,
+        "audit with the index, ms": await time_audit(client),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -97,27 +97,42 @@ def measure(folder: Path, case: str, release: str, options: argparse.Namespace) 
             found, sessions = rates(server, folder, workload, options.seconds, third)
             if not min(before := near[workload]):
                 raise SystemExit(f"{workload} failed while all members were near")
-            yield {"version": VERSIONS[release] if release else CHECKOUT, "case": case, "workload": workload,
-                   "near_per_s": round(sum(before), 1), "per_s": round(sum(found), 1),
-                   "ratio": round(sum(found) / sum(before), 2), "slowest": round(min(found) / min(before), 2),
-                   "distant_sessions": sessions, "leader": "distant" if cluster.leader() == third else "near"}
+            yield {
+                "version": VERSIONS[release] if release else CHECKOUT,
+                "case": case,
+                "workload": workload,
+                "near_per_s": round(sum(before), 1),
+                "per_s": round(sum(found), 1),
+                "ratio": round(sum(found) / sum(before), 2),
+                "slowest": round(min(found) / min(before), 2),
+                "distant_sessions": sessions,
+                "leader": "distant" if cluster.leader() == third else "near",
+            }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, help="the cases to run")
-    parser.add_argument("--workloads", nargs="+", choices=[*WORKLOADS, "inline-uploads"], default=WORKLOADS,
-                        help="the workloads, in order; inline-uploads have 60 KB, and fill the Raft log")
+    parser.add_argument(
+        "--workloads",
+        nargs="+",
+        choices=[*WORKLOADS, "inline-uploads"],
+        default=WORKLOADS,
+        help="the workloads, in order; inline-uploads have 60 KB, and fill the Raft log",
+    )
     parser.add_argument("--seconds", type=float, default=3, help="how long each rate is measured")
     parser.add_argument("--no-release", action="store_true", help=f"omit version {VERSIONS[LATEST]}")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
     rows = []
     line = "{:10}{:15}{:15}{:>9}{:>9}{:>7}{:>9}{:>9}{:>9}".format
-    print(line("version", "case", "workload", "near, /s", "then, /s", "ratio", "slowest", "distant", "leader"),
-          file=sys.stderr)
+    print(
+        line("version", "case", "workload", "near, /s", "then, /s", "ratio", "slowest", "distant", "leader"),
+        file=sys.stderr,
+    )
     for case in options.only:
         for release in [""] if options.no_release else ["", LATEST]:
             with tempfile.TemporaryDirectory(prefix="raftmft-distance-", dir=options.dir) as folder:

@@ -17,8 +17,20 @@ from raftmft.cluster.gossip import TICK_S
 from raftmft.coordination.swim import Activity, Load, Membership, Message, Outgoing
 from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
 
-LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20,
-            activity=Activity(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31))
+LOAD = Load(
+    70,
+    40 << 20,
+    0.3,
+    1 << 40,
+    "active",
+    10**7,
+    0,
+    "0.1.0",
+    True,
+    disk_mib=2 << 20,
+    room_mib=1 << 20,
+    activity=Activity(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31),
+)
 LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
 WEIGHED_EVERY = 97
 AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
@@ -93,5 +105,11 @@ def measure(count: int, minutes: float, deaths: int, loss: float = 0.1, seed: in
     network.run(60 * minutes)
     bytes_per_s = round(network.bytes / count / (60 * minutes))
     times = [round(network.death(), 2) for _ in range(deaths)]
-    return {"members": count, "median_s": round(statistics.median(times), 2), "longest_s": max(times),
-            "false_deaths": network.false_deaths, "bytes_per_s": bytes_per_s, "deaths_s": times}
+    return {
+        "members": count,
+        "median_s": round(statistics.median(times), 2),
+        "longest_s": max(times),
+        "false_deaths": network.false_deaths,
+        "bytes_per_s": bytes_per_s,
+        "deaths_s": times,
+    }

@@ -75,18 +75,30 @@ class SslsCipher:
         self._made = ctypes.c_int()
         self._sealed = ctypes.create_string_buffer(RECORD + 32)
         key = os.urandom(32)
-        assert self._lib.EVP_EncryptInit_ex(self._context, ctypes.c_void_p(self._lib.EVP_aes_256_gcm()), None, key,
-                                            bytes(12)) == 1
+        assert (
+            self._lib.EVP_EncryptInit_ex(
+                self._context, ctypes.c_void_p(self._lib.EVP_aes_256_gcm()), None, key, bytes(12)
+            )
+            == 1
+        )
 
     def passes(self, data: bytes | bytearray) -> None:
         """Encrypts `data` once, record by record."""
-        start = ctypes.addressof((ctypes.c_char * len(data)).from_buffer(data)) if isinstance(
-            data, bytearray) else ctypes.cast(data, ctypes.c_void_p).value
+        start = (
+            ctypes.addressof((ctypes.c_char * len(data)).from_buffer(data))
+            if isinstance(data, bytearray)
+            else ctypes.cast(data, ctypes.c_void_p).value
+        )
         assert start is not None
         for offset in range(0, len(data), RECORD):
             self._lib.EVP_EncryptInit_ex(self._context, None, None, None, bytes(12))
-            self._lib.EVP_EncryptUpdate(self._context, self._sealed, ctypes.byref(self._made),
-                                        ctypes.c_void_p(start + offset), min(RECORD, len(data) - offset))
+            self._lib.EVP_EncryptUpdate(
+                self._context,
+                self._sealed,
+                ctypes.byref(self._made),
+                ctypes.c_void_p(start + offset),
+                min(RECORD, len(data) - offset),
+            )
             self._lib.EVP_EncryptFinal_ex(self._context, self._sealed, ctypes.byref(self._made))
 
 
@@ -113,8 +125,9 @@ async def exactly(receive_into: Callable[[memoryview], Awaitable[int]], view: me
         view = view[count:]
 
 
-async def opened(subject: str, sock: socket.socket, files: CertificateFiles, *, is_server: bool) -> tuple[
-        SendAll, FillExactly]:
+async def opened(
+    subject: str, sock: socket.socket, files: CertificateFiles, *, is_server: bool
+) -> tuple[SendAll, FillExactly]:
     """Returns the functions with which a subject sends and receives on a connection."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if subject == "tlsstream":
@@ -126,7 +139,8 @@ async def opened(subject: str, sock: socket.socket, files: CertificateFiles, *, 
         return plain.send_all, lambda view: exactly(plain.socket.recv_into, view)
     context = (certificates.server_context if is_server else certificates.client_context)(files)
     tls: trio.SSLStream[trio.SocketStream] = trio.SSLStream(
-        plain, context, server_side=is_server, https_compatible=True)
+        plain, context, server_side=is_server, https_compatible=True
+    )
     await tls.do_handshake()
 
     async def take(view: memoryview) -> int:
@@ -266,8 +280,9 @@ def measure(subject: str, files: CertificateFiles, chunks: int) -> tuple[float, 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--mib", type=int, default=1024, help="MiB that each subject sends per round")
     parser.add_argument("--rounds", type=int, default=7, help="number of rounds")
-    parser.add_argument("--nice", type=int, default=0,
-                        help="nice value of all processes; a negative value requires root")
+    parser.add_argument(
+        "--nice", type=int, default=0, help="nice value of all processes; a negative value requires root"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -286,8 +301,12 @@ def run(options: argparse.Namespace) -> None:
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     result: dict[str, Any] = {
-        subject: {"gb_per_s": round(statistics.median(r[0] for r in done), 2),
-                  "cpu_s_per_gb": round(statistics.median(r[1] for r in done), 3)} for subject, done in rows.items()}
+        subject: {
+            "gb_per_s": round(statistics.median(r[0] for r in done), 2),
+            "cpu_s_per_gb": round(statistics.median(r[1] for r in done), 3),
+        }
+        for subject, done in rows.items()
+    }
     result["link_cpu_of_floor"] = round(result["link"]["cpu_s_per_gb"] / result["floor"]["cpu_s_per_gb"], 2)
     result["link_cpu_of_newer"] = round(result["link"]["cpu_s_per_gb"] / result["newer"]["cpu_s_per_gb"], 2)
     result["link_speed_of_sslstream"] = round(result["link"]["gb_per_s"] / result["sslstream"]["gb_per_s"], 2)

@@ -79,8 +79,9 @@ async def make(path: Path, address: tuple[str, int], files: CertificateFiles, ch
     return time.perf_counter() - begun, time.process_time() - cpu
 
 
-async def take(path: Path, listening: socket.socket, address: tuple[str, int] | None, files: CertificateFiles,
-               chunks: int) -> float:
+async def take(
+    path: Path, listening: socket.socket, address: tuple[str, int] | None, files: CertificateFiles, chunks: int
+) -> float:
     """Runs a receiving process, which forwards to `address` if there is one. Returns its CPU seconds."""
     sock = (await trio.socket.from_stdlib_socket(listening).accept())[0]
     stream = await secured(socket.socket(fileno=sock.detach()), files, is_server=True)
@@ -106,9 +107,11 @@ def measure(folder: Path, mib: int) -> tuple[float, list[float]]:
     files = CertificateFiles(folder / "ca.pem", folder / "node.pem", folder / "node.key")
     certificates.write_member_files(files, authority.certificate, certificates.issue_member(authority, "bench"))
     with socket.create_server(("127.0.0.1", 0)) as second, socket.create_server(("127.0.0.1", 0)) as third:
-        pipes = [forked(lambda: trio.run(take, folder / "third", third, None, files, mib)),
-                 forked(lambda: trio.run(take, folder / "second", second, third.getsockname(), files, mib)),
-                 forked(lambda: trio.run(make, folder / "first", second.getsockname(), files, mib))]
+        pipes = [
+            forked(lambda: trio.run(take, folder / "third", third, None, files, mib)),
+            forked(lambda: trio.run(take, folder / "second", second, third.getsockname(), files, mib)),
+            forked(lambda: trio.run(make, folder / "first", second.getsockname(), files, mib)),
+        ]
         (seconds, first), *rest = (result_of(descriptor) for descriptor in reversed(pipes))
     for name in ("first", "second", "third"):
         (folder / name).unlink()

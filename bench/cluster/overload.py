@@ -49,8 +49,10 @@ class Changes:
             for before, now in zip(previous["members"], status["members"], strict=True):
                 if before["health"] != now["health"]:
                     self.health_changes += 1
-                    print(f"{time.strftime('%T')} {name} sees {now['name']} as {now['health']} {now['health_reason']}",
-                          file=sys.stderr)
+                    print(
+                        f"{time.strftime('%T')} {name} sees {now['name']} as {now['health']} {now['health_reason']}",
+                        file=sys.stderr,
+                    )
             self._previous[name] = status
 
 
@@ -71,19 +73,26 @@ def measure(cluster: Cluster, clients: int, minutes: float) -> dict[str, Any]:
             changes.sample()
         idle = (idle_s() - idle_before_s) / elapsed_s
     leaders = [leader for _, leader in sorted(changes.leaders.items()) if leader]
-    return {"minutes": minutes, "leader_changes": sum(a != b for a, b in zip(leaders, leaders[1:], strict=False)),
-            "term_changes": max(changes.leaders) - min(changes.leaders), "health_changes": changes.health_changes,
-            "verdicts": dict(changes.verdicts), "per_s": round(len(load.acknowledged) / elapsed_s, 1),
-            "upload_p50_s": round(statistics.median(one.ended - one.began for one in load.acknowledged), 2),
-            "failed_sessions": len(load.failures), "idle_percent": round(100 * idle)}
+    return {
+        "minutes": minutes,
+        "leader_changes": sum(a != b for a, b in zip(leaders, leaders[1:], strict=False)),
+        "term_changes": max(changes.leaders) - min(changes.leaders),
+        "health_changes": changes.health_changes,
+        "verdicts": dict(changes.verdicts),
+        "per_s": round(len(load.acknowledged) / elapsed_s, 1),
+        "upload_p50_s": round(statistics.median(one.ended - one.began for one in load.acknowledged), 2),
+        "failed_sessions": len(load.failures),
+        "idle_percent": round(100 * idle),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--minutes", type=float, default=10, help="how long the overload lasts")
     parser.add_argument("--nodes", type=int, default=3, help="number of members")
     parser.add_argument("--clients", type=int, default=24, help="clients per member")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:

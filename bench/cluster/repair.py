@@ -43,9 +43,30 @@ class Client:
 
     def run(self, batch: str) -> None:
         """Runs an sftp batch."""
-        subprocess.run(["sftp", "-q", "-b", "-", "-F", "/dev/null", "-P", str(self.port), "-i", str(self.key), "-o",
-                        "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
-                        "ann@127.0.0.1"], input=batch.encode(), check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [
+                "sftp",
+                "-q",
+                "-b",
+                "-",
+                "-F",
+                "/dev/null",
+                "-P",
+                str(self.port),
+                "-i",
+                str(self.key),
+                "-o",
+                "StrictHostKeyChecking=no",
+                "-o",
+                "UserKnownHostsFile=/dev/null",
+                "-o",
+                "LogLevel=ERROR",
+                "ann@127.0.0.1",
+            ],
+            input=batch.encode(),
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
 
     def put(self, name: str, mib: int) -> None:
         """Uploads a file of random bytes."""
@@ -78,8 +99,10 @@ def lose_and_join(hosts: Hosts, a: Host, lost: Host) -> Host:
     """Kills the member, deletes its data directory, and joins a replacement."""
     hosts.end(lost, signal.SIGKILL)
     shutil.rmtree(lost.data_dir)
-    wait_for("its death to be noticed", lambda: any(
-        member["state"] == "dead" for member in hosts.json(a, "status")["members"]))
+    wait_for(
+        "its death to be noticed",
+        lambda: any(member["state"] == "dead" for member in hosts.json(a, "status")["members"]),
+    )
     new = hosts.join(lost.name, hosts.token(a), "--replace")
     hosts.start(new)
     hosts.wait_members(a, 3)
@@ -88,15 +111,18 @@ def lose_and_join(hosts: Hosts, a: Host, lost: Host) -> Host:
 
 def fetched(hosts: Hosts, host: Host, wanted: int) -> None:
     """Waits until the host stores `wanted` bytes and lacks no chunk."""
+
     def has_all() -> bool:
         row = next(m for m in hosts.json(host, "status")["members"] if m["name"] == host.name)
         return (row["live_bytes"] or 0) >= wanted and not row["missing_chunks"]
+
     wait_for("all copies", has_all, 900)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--mib", type=int, default=1024, help="total size of the files")
     parser.add_argument("--seconds", type=float, default=20.0, help="how long the client is measured without a repair")
 

@@ -40,9 +40,12 @@ def ingest(nodes: list[Handle], mib: int, *, chained: bool) -> dict[str, Any]:
     took = nodes[0].ask("ingest", mib=mib, chained=chained)
     after = settled(nodes[0])
     lasted, gigabytes = time.monotonic() - begun, mib * (1 << 20) / 1e9
-    return {"mb_per_s": gigabytes * 1e3 / took, "s_per_gb": lasted / gigabytes,
-            "cpu": [(cpu_s([node.process.pid]) - was) / gigabytes for node, was in zip(nodes, before, strict=True)],
-            "left_to_repair": after.get("left_to_repair", 0) - left.get("left_to_repair", 0)}
+    return {
+        "mb_per_s": gigabytes * 1e3 / took,
+        "s_per_gb": lasted / gigabytes,
+        "cpu": [(cpu_s([node.process.pid]) - was) / gigabytes for node, was in zip(nodes, before, strict=True)],
+        "left_to_repair": after.get("left_to_repair", 0) - left.get("left_to_repair", 0),
+    }
 
 
 def idle(nodes: list[Handle], seconds: float) -> float:
@@ -72,8 +75,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
     parser.add_argument("--idle-s", type=float, default=10.0, help="how long the idle nodes are measured")
     parser.add_argument("--dir", help="directory for the data, on a real disk (default: the temporary directory)")
-    parser.add_argument("--nice", type=int, default=0,
-                        help="nice value of all processes; a negative value requires root")
+    parser.add_argument(
+        "--nice", type=int, default=0, help="nice value of all processes; a negative value requires root"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -111,17 +115,25 @@ def run(options: argparse.Namespace) -> None:
     print(f"{'':10}{'MB/s':>8}{'CPU s/GB':>10}{'bare':>8}   by node", file=sys.stderr)
     for way, done in rows.items():
         cpu = [round(statistics.median(row["cpu"][n] for row in done), 2) for n in range(3)]
-        result[way] = {"mb_per_s": round(statistics.median(row["mb_per_s"] for row in done), 1), "cpu_by_node": cpu,
-                     "cpu_s_per_gb": round(statistics.median(sum(row["cpu"]) for row in done), 2),
-                     "bare_cpu_s_per_gb": round(statistics.median(
-                         sum(row["cpu"]) - idly * row["s_per_gb"] for row in done), 2),
-                     "left_to_repair": sum(row["left_to_repair"] for row in done)}
-        print(f"{way:10}{result[way]['mb_per_s']:>8}{result[way]['cpu_s_per_gb']:>10}"
-              f"{result[way]['bare_cpu_s_per_gb']:>8}   {cpu}", file=sys.stderr)
+        result[way] = {
+            "mb_per_s": round(statistics.median(row["mb_per_s"] for row in done), 1),
+            "cpu_by_node": cpu,
+            "cpu_s_per_gb": round(statistics.median(sum(row["cpu"]) for row in done), 2),
+            "bare_cpu_s_per_gb": round(statistics.median(sum(row["cpu"]) - idly * row["s_per_gb"] for row in done), 2),
+            "left_to_repair": sum(row["left_to_repair"] for row in done),
+        }
+        print(
+            f"{way:10}{result[way]['mb_per_s']:>8}{result[way]['cpu_s_per_gb']:>10}"
+            f"{result[way]['bare_cpu_s_per_gb']:>8}   {cpu}",
+            file=sys.stderr,
+        )
     cpu = [round(statistics.median(row[1][n] for row in least), 2) for n in range(3)]
     total = round(statistics.median(sum(row[1]) for row in least), 2)
-    result["pipeline"] = {"mb_per_s": round(statistics.median(row[0] for row in least), 1), "cpu_s_per_gb": total,
-                        "cpu_by_node": cpu}
+    result["pipeline"] = {
+        "mb_per_s": round(statistics.median(row[0] for row in least), 1),
+        "cpu_s_per_gb": total,
+        "cpu_by_node": cpu,
+    }
     result["chain_of_pipeline"] = round(result["chain"]["cpu_s_per_gb"] / total, 2)
     print(f"{'pipeline':10}{result['pipeline']['mb_per_s']:>8}{total:>10}{'':8}   {cpu}", file=sys.stderr)
     print(f"idle: {idly:.3f} CPU s a second, all three together", file=sys.stderr)

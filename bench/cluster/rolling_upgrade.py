@@ -34,7 +34,7 @@ def roll(cluster: Cluster, traffic: Traffic, drain: bool, due: Callable[[int], i
         time.sleep(BETWEEN_S)
         wait_for("uploads", lambda turn=turn: len(traffic.record.acknowledged) >= due(turn), 600)
         if drain:
-            traffic.commands = [*everywhere[:turn], *everywhere[turn + 1:]]
+            traffic.commands = [*everywhere[:turn], *everywhere[turn + 1 :]]
             cluster.run("member", "drain", name)
             time.sleep(BETWEEN_S)
             earlier = list(traffic.sessions)

@@ -57,8 +57,9 @@ class Clients:
         self._ssh = await stack.enter_async_context((await self._log_in())[0])
         self._sftp, self._busy = [await self._ssh.start_sftp_client() for _ in range(2)]
         for _ in range(MAX_LOGINS):
-            self._openssh = stack.enter_context(subprocess.Popen(
-                cluster.sftp_command(self._member), stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+            self._openssh = stack.enter_context(
+                subprocess.Popen(cluster.sftp_command(self._member), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            )
             self._run_openssh("")
             if self._serves_newest():
                 break
@@ -82,19 +83,25 @@ class Clients:
         """Returns the operations, in an order in which each finds the files that it needs."""
         sftp = self._sftp
         rows: dict[str, Operation] = {
-            "login": self._login_s, **self._uploads("sftp", self._put),
-            "stat": lambda name: sftp.stat(f"sftp-{SMALL_BYTES}-{name}"), "list": lambda _: sftp.listdir("empty"),
-            "stat beside a busy session": self._stat_beside_s, "small put with rename": self._put_and_rename,
-            "open for reading": self._open, "rename": lambda name: sftp.rename(name, f"{name}.old"),
+            "login": self._login_s,
+            **self._uploads("sftp", self._put),
+            "stat": lambda name: sftp.stat(f"sftp-{SMALL_BYTES}-{name}"),
+            "list": lambda _: sftp.listdir("empty"),
+            "stat beside a busy session": self._stat_beside_s,
+            "small put with rename": self._put_and_rename,
+            "open for reading": self._open,
+            "rename": lambda name: sftp.rename(name, f"{name}.old"),
             "delete": lambda name: sftp.remove(f"{name}.old"),
             f"{SIMULTANEOUS} simultaneous puts": self._put_many,
-            f"{SIMULTANEOUS} simultaneous overwrites": self._put_many}
+            f"{SIMULTANEOUS} simultaneous overwrites": self._put_many,
+        }
         puts = {"openssh": self._put_openssh, "scp": self._put_scp, "ftps": self._put_ftps, "https": self._put_https}
         for client in others:
             rows |= self._uploads(client, puts[client])
         if "openssh" in others:
             rows["openssh: get"] = lambda name: asyncio.to_thread(
-                self._run_openssh, f"get openssh-{SMALL_BYTES}-{name} {self._source}")
+                self._run_openssh, f"get openssh-{SMALL_BYTES}-{name} {self._source}"
+            )
         return rows
 
     async def empty_files_per_s(self, seconds: float) -> float:
@@ -115,8 +122,11 @@ class Clients:
         def upload(size: int, name: str) -> Awaitable[None]:
             return put(f"{client}-{size}-{name}", size)
 
-        return {f"{client}: {verb} of {size // 1000} KB": partial(upload, size)
-                for size in (SMALL_BYTES, MEDIUM_BYTES) for verb in ("put", "overwrite")}
+        return {
+            f"{client}: {verb} of {size // 1000} KB": partial(upload, size)
+            for size in (SMALL_BYTES, MEDIUM_BYTES)
+            for verb in ("put", "overwrite")
+        }
 
     def _serves_newest(self) -> bool:
         found = Client(str(self._cluster.folder / self._member), None).get("/api/v1/sessions?sort=-id&limit=1")
@@ -126,8 +136,14 @@ class Clients:
         for _ in range(MAX_LOGINS):
             began_s = time.monotonic()
             ssh = await asyncssh.connect(
-                self._host, int(self._port), username=self._user["name"], client_keys=[self._user["key"]],
-                known_hosts=self._cluster.about["known_hosts"], config=None, agent_path=None)
+                self._host,
+                int(self._port),
+                username=self._user["name"],
+                client_keys=[self._user["key"]],
+                known_hosts=self._cluster.about["known_hosts"],
+                config=None,
+                agent_path=None,
+            )
             took_s = time.monotonic() - began_s
             if self._serves_newest():
                 return ssh, took_s
@@ -195,6 +211,7 @@ async def _duration_s(operation: Operation, name: str) -> float:
 
 async def measure(cluster: Cluster, lines: Lines, member: str, options: argparse.Namespace) -> dict[str, float]:
     """Returns one column of the table."""
+
     async def fastest_s(label: str, operation: Operation, delay_s: float) -> float:
         lines.set_round_trip(delay_s)
         times = []
@@ -207,8 +224,10 @@ async def measure(cluster: Cluster, lines: Lines, member: str, options: argparse
         await clients.connect()
         rows = clients.operations(options.clients).items()
         near_s = {label: await fastest_s(label, operation, 0) for label, operation in rows}
-        column = {label: round((await fastest_s(label, operation, delay_s) - near_s[label]) / delay_s, 1)
-                  for label, operation in rows}
+        column = {
+            label: round((await fastest_s(label, operation, delay_s) - near_s[label]) / delay_s, 1)
+            for label, operation in rows
+        }
         lines.set_round_trip(0)
         return column | {f"empty files/s, {IN_FLIGHT} in flight": await clients.empty_files_per_s(options.seconds)}
 
@@ -217,8 +236,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--delay-ms", type=float, default=50, help="the round trip between members")
     parser.add_argument("--attempts", type=int, default=2, help="how often each operation is measured")
     parser.add_argument("--seconds", type=float, default=5, help=f"the time limit for {EMPTY_FILES} empty files")
-    parser.add_argument("--clients", nargs="*", choices=OTHER_CLIENTS, default=OTHER_CLIENTS,
-                        help="the clients that upload besides asyncssh's SFTP client")
+    parser.add_argument(
+        "--clients",
+        nargs="*",
+        choices=OTHER_CLIENTS,
+        default=OTHER_CLIENTS,
+        help="the clients that upload besides asyncssh's SFTP client",
+    )
     parser.add_argument("--roles", nargs="+", choices=ROLES, default=ROLES, help="the members that serve the client")
     parser.add_argument("--quota", action="store_true", help="give the user a quota")
     parser.add_argument("--rule", action="store_true", help="add a rule, which matches none of the files")
@@ -228,8 +252,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> None:
     columns = {}
     for release in [""] if options.no_release else ["", LATEST]:
-        with (tempfile.TemporaryDirectory(prefix="raftmft-trips-") as folder,
-              distant_cluster(Path(folder), 3, release=release) as (cluster, lines)):
+        with (
+            tempfile.TemporaryDirectory(prefix="raftmft-trips-") as folder,
+            distant_cluster(Path(folder), 3, release=release) as (cluster, lines),
+        ):
             cluster.run("config", "set", "ftp.routing", "off")
             if options.quota:
                 cluster.run("user", "set", "demo", "--quota", "10GiB")

@@ -87,9 +87,14 @@ def _arrivals(case: Case, seconds: float, seed: int) -> list[tuple[float, int, f
     per_s = SESSIONS_EACH * units * len(case.lives_s) / sum(case.lives_s)
     times = [chance.uniform(0, seconds) for _ in range(round(per_s * seconds))]
     times += [at + chance.random() for at in range(0, int(seconds), 30) for _ in range(case.burst * units)]
-    return [(at, {"first": 0, "in turn": number % count, "random": chance.randrange(count)}[case.entry],
-             chance.expovariate(1 / chance.choice(case.lives_s)))
-            for number, at in enumerate(sorted(times, reverse=True))]
+    return [
+        (
+            at,
+            {"first": 0, "in turn": number % count, "random": chance.randrange(count)}[case.entry],
+            chance.expovariate(1 / chance.choice(case.lives_s)),
+        )
+        for number, at in enumerate(sorted(times, reverse=True))
+    ]
 
 
 class _Cluster:
@@ -106,8 +111,12 @@ class _Cluster:
         return name == self.last and self.case.last == what
 
     def _load_of(self, name: str) -> Load:
-        activity = Activity(0, *self._routers[name].arrivals(self.network.now),
-                            host_percent=round(100 * self._cpu[name]), host_id=int(name, 16))
+        activity = Activity(
+            0,
+            *self._routers[name].arrivals(self.network.now),
+            host_percent=round(100 * self._cpu[name]),
+            host_id=int(name, 16),
+        )
         return replace(LOAD, sessions=self.sessions[name], activity=None if self._is(name, "older") else activity)
 
     def measure_cpu(self, step: int) -> None:
@@ -177,5 +186,8 @@ def simulate(case: Case, seconds: float, way: str = "raftmft", seed: int = 1, wa
 def measure(case: Case, minutes: float, ways: tuple[str, ...] = WAYS, seed: int = 1) -> dict[str, float]:
     """Returns the main result of each routing method for one workload, and the other results of raftmft."""
     results = {way: simulate(case, 60 * minutes, way, seed) for way in ("omniscient", *ways)}
-    return {**{way: round(results[way].busiest / results["omniscient"].busiest, 3) for way in ways},
-            "relayed": round(results["raftmft"].relayed, 3), "to last": round(results["raftmft"].to_last, 3)}
+    return {
+        **{way: round(results[way].busiest / results["omniscient"].busiest, 3) for way in ways},
+        "relayed": round(results["raftmft"].relayed, 3),
+        "to last": round(results["raftmft"].to_last, 3),
+    }

@@ -65,8 +65,13 @@ MIX_FACTOR = 2
 """The mix is timed this many times as long, because its visits are few and unequal."""
 SATURATED = 0.9
 CPU_COLUMNS = ("busiest", "leader", "main", "workers")
-MEDIANS = ("per_s", "busiest_quota", "mean_quota", "machine",
-           *(f"{column}_{kind}" for column in CPU_COLUMNS for kind in ("ms", "net_ms")))
+MEDIANS = (
+    "per_s",
+    "busiest_quota",
+    "mean_quota",
+    "machine",
+    *(f"{column}_{kind}" for column in CPU_COLUMNS for kind in ("ms", "net_ms")),
+)
 
 Cores = dict[str, dict[str, float]]
 """The cores that each node used, under the keys "main" and "workers"."""
@@ -93,21 +98,31 @@ def usage_during(cluster: Cluster, seconds: float) -> Usage:
     time.sleep(seconds)
     ended = time.monotonic()
     used = {pid: max(0.0, processes.cpu_ms(pid) - ms) / 1e3 / (ended - began) for pid, ms in before_ms.items()}
-    cores = {name: {"main": used[main], "workers": sum(used[pid] for pid in others)}
-             for name, (main, *others) in families.items()}
+    cores = {
+        name: {"main": used[main], "workers": sum(used[pid] for pid in others)}
+        for name, (main, *others) in families.items()
+    }
     return Usage(cores, 1 - (_idle_machine_s() - idle_s) / (ended - began))
 
 
 def figures(per_s: float, busy: Usage, idle: Usage, leader: str, quota: float) -> dict[str, float]:
     """Returns the figures of one workload in one round, under the keys in MEDIANS."""
+
     def by_column(cores: Cores) -> dict[str, float]:
-        return {"busiest": sum(cores[busiest].values()), "leader": cores[leader]["main"],
-                **{kind: sum(host[kind] for host in cores.values()) for kind in ("main", "workers")}}
+        return {
+            "busiest": sum(cores[busiest].values()),
+            "leader": cores[leader]["main"],
+            **{kind: sum(host[kind] for host in cores.values()) for kind in ("main", "workers")},
+        }
 
     hosts = {name: sum(host.values()) for name, host in busy.cores.items()}
     busiest = max(hosts, key=hosts.__getitem__)
-    found = {"per_s": per_s, "busiest_quota": hosts[busiest] / quota,
-             "mean_quota": statistics.mean(hosts.values()) / quota, "machine": busy.machine}
+    found = {
+        "per_s": per_s,
+        "busiest_quota": hosts[busiest] / quota,
+        "mean_quota": statistics.mean(hosts.values()) / quota,
+        "machine": busy.machine,
+    }
     for column, cores in by_column(busy.cores).items():
         found[f"{column}_ms"] = 1e3 * cores / per_s if per_s else 0.0
         found[f"{column}_net_ms"] = 1e3 * (cores - by_column(idle.cores)[column]) / per_s if per_s else 0.0
@@ -127,8 +142,13 @@ def _throttled(cluster: Cluster, cores: float) -> ExitStack:
         return quotas.pop_all()
 
 
-def measure(cluster: Cluster, workload: Workload, running: AbstractContextManager[Load], idle: Usage,
-            options: argparse.Namespace) -> dict[str, Any]:
+def measure(
+    cluster: Cluster,
+    workload: Workload,
+    running: AbstractContextManager[Load],
+    idle: Usage,
+    options: argparse.Namespace,
+) -> dict[str, Any]:
     """Times one workload. The quotas end before it does, so that its last transfers finish quickly."""
     with _throttled(cluster, options.cores) as quotas, running as load:
         time.sleep(WARM_UP_S)
@@ -140,19 +160,33 @@ def measure(cluster: Cluster, workload: Workload, running: AbstractContextManage
     for failure in sorted(set(load.failures)):
         print(f"warning: {failure}", file=sys.stderr)
     leader = cluster.leader()
-    return {"workload": workload.name, "unit": workload.unit, "nodes": len(cluster.names),
-            "sessions": workload.sessions, "failed_sessions": len(load.failures), "leader": leader,
-            **figures(per_s, busy, idle, leader, options.cores), "cores": busy.cores, "idle_cores": idle.cores}
+    return {
+        "workload": workload.name,
+        "unit": workload.unit,
+        "nodes": len(cluster.names),
+        "sessions": workload.sessions,
+        "failed_sessions": len(load.failures),
+        "leader": leader,
+        **figures(per_s, busy, idle, leader, options.cores),
+        "cores": busy.cores,
+        "idle_cores": idle.cores,
+    }
 
 
 def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
     """Starts a cluster, and yields the result of each workload on it. The set-up runs without quotas."""
-    workloads = [replace(workload, sessions=options.sessions or workload.sessions) for workload in WORKLOADS
-                 if workload.name.startswith(tuple(options.only))]
+    workloads = [
+        replace(workload, sessions=options.sessions or workload.sessions)
+        for workload in WORKLOADS
+        if workload.name.startswith(tuple(options.only))
+    ]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).absolute()
-        cluster = stack.enter_context(servers.dev_cluster(folder / "cluster", nodes, release=release, workers=1,
-                                                          settings=() if release else options.set))
+        cluster = stack.enter_context(
+            servers.dev_cluster(
+                folder / "cluster", nodes, release=release, workers=1, settings=() if release else options.set
+            )
+        )
         stack.callback(cluster.destroy)
         wait_for("the choice of voters", lambda: _has_final_voters(cluster))
         time.sleep(WARM_UP_S)
@@ -187,25 +221,37 @@ def summarize(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
         row = dict(zip(names, key, strict=True))
         row |= {name: statistics.median(one[name] for one in rounds) for name in MEDIANS}
         base = smallest.setdefault((row["workload"], row["version"]), row["per_s"])
-        rows.append({**row, "gain": row["per_s"] / base if base else 0.0,
-                     "failed_sessions": sum(one["failed_sessions"] for one in rounds)})
+        rows.append(
+            {
+                **row,
+                "gain": row["per_s"] / base if base else 0.0,
+                "failed_sessions": sum(one["failed_sessions"] for one in rounds),
+            }
+        )
     return [row for workload in WORKLOADS for row in rows if row["workload"] == workload.name]
 
 
 def print_header(title: str) -> None:
     """Prints the names of the columns."""
-    print(f"\n{title:16}{'version':>9}{'nodes':>6}{'per s':>7}{'gain':>6}", *(f"{name:>13}" for name in CPU_COLUMNS),
-          f"{'quota':>10} machine", file=sys.stderr)
+    print(
+        f"\n{title:16}{'version':>9}{'nodes':>6}{'per s':>7}{'gain':>6}",
+        *(f"{name:>13}" for name in CPU_COLUMNS),
+        f"{'quota':>10} machine",
+        file=sys.stderr,
+    )
 
 
 def print_row(row: dict[str, Any]) -> None:
     """Prints the figures of one round, or their medians."""
     gain = f"{row['gain']:.2f}" if "gain" in row else ""
-    print(f"{row['workload']:16}{row['version']:>9}{row['nodes']:6}{row['per_s']:7.1f}{gain:>6}",
-          *(f"{row[f'{name}_ms']:.2f} ({row[f'{name}_net_ms']:.2f})".rjust(13) for name in CPU_COLUMNS),
-          f"{row['busiest_quota']:5.0%}{row['mean_quota']:5.0%}{row['machine']:8.0%}",
-          "not saturated" if row["busiest_quota"] < SATURATED else "",
-          f"{row['failed_sessions']} sessions failed" if row["failed_sessions"] else "", file=sys.stderr)
+    print(
+        f"{row['workload']:16}{row['version']:>9}{row['nodes']:6}{row['per_s']:7.1f}{gain:>6}",
+        *(f"{row[f'{name}_ms']:.2f} ({row[f'{name}_net_ms']:.2f})".rjust(13) for name in CPU_COLUMNS),
+        f"{row['busiest_quota']:5.0%}{row['mean_quota']:5.0%}{row['machine']:8.0%}",
+        "not saturated" if row["busiest_quota"] < SATURATED else "",
+        f"{row['failed_sessions']} sessions failed" if row["failed_sessions"] else "",
+        file=sys.stderr,
+    )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -215,11 +261,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=10.0, help="how long each workload is timed; the mix, twice")
     parser.add_argument("--cores", type=float, help="CPU quota per node (default: 0.12 for nine nodes on two cores)")
     parser.add_argument("--sessions", type=int, help="sessions in total (default: 72, and 18 for large files)")
-    parser.add_argument("--only", choices=["small", "large", "site"], nargs="+", default=[""],
-                        help="run only these workloads")
+    parser.add_argument(
+        "--only", choices=["small", "large", "site"], nargs="+", default=[""], help="run only these workloads"
+    )
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="an option for this checkout")
-    parser.add_argument("--release", default=LATEST, metavar="COMMIT",
-                        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})')
+    parser.add_argument(
+        "--release",
+        default=LATEST,
+        metavar="COMMIT",
+        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})',
+    )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the throughput in this SVG file")
 
 
@@ -228,8 +279,10 @@ def run(options: argparse.Namespace) -> None:
     sizes = sorted(set(options.nodes))
     options.cores = options.cores or min(1.0, MACHINE_SHARE * len(os.sched_getaffinity(0)) / sizes[-1])
     if options.cores < cgroups.MIN_CORES:
-        raise SystemExit(f"a quota of {options.cores:.2f} cores is below the minimum of {cgroups.MIN_CORES}; "
-                         "use fewer --nodes or more --cores")
+        raise SystemExit(
+            f"a quota of {options.cores:.2f} cores is below the minimum of {cgroups.MIN_CORES}; "
+            "use fewer --nodes or more --cores"
+        )
     subjects = [("", nodes) for nodes in sizes]
     subjects += [(options.release, nodes) for nodes in sorted({sizes[0], sizes[-1]}) if options.release]
     results = []

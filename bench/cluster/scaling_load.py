@@ -149,10 +149,18 @@ def prepared_site(cluster: Cluster) -> Iterator[site_mix.Site]:
     with site_mix.configured(cluster, site_mix.make_partners(PARTNERS)) as site:
         known = site_mix.partners_for(site_mix.PASSWORD_POLL, site.partners)
         kinds = [kind for kind in site_mix.MIX if kind.credential == "password" and kind.action != "poll"]
-        site_mix.warm_up(site, [site_mix.Visit(kinds[number // len(cluster.names) % len(kinds)], partner)
-                                for number, partner in enumerate(known)]
-                         + [site_mix.Visit(site_mix.PASSWORD_POLL, partner, next_node=node)
-                            for node in range(1, len(cluster.names)) for partner in known])
+        site_mix.warm_up(
+            site,
+            [
+                site_mix.Visit(kinds[number // len(cluster.names) % len(kinds)], partner)
+                for number, partner in enumerate(known)
+            ]
+            + [
+                site_mix.Visit(site_mix.PASSWORD_POLL, partner, next_node=node)
+                for node in range(1, len(cluster.names))
+                for partner in known
+            ],
+        )
         yield site
 
 

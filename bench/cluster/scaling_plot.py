@@ -46,14 +46,21 @@ def svg(rows: list[dict[str, Any]]) -> str:
     """Returns the image. The rows of each workload are ordered by version and then by the number of nodes."""
     workloads, versions = (list(dict.fromkeys(row[key] for row in rows)) for key in ("workload", "version"))
     width, height = COLUMNS * PANEL_WIDTH, -(-len(workloads) // COLUMNS) * PANEL_HEIGHT + LEGEND_HEIGHT
-    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
-             ' font-family="sans-serif" font-size="13" text-anchor="middle">',
-             '<rect width="100%" height="100%" fill="white"/>']
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
+        ' font-family="sans-serif" font-size="13" text-anchor="middle">',
+        '<rect width="100%" height="100%" fill="white"/>',
+    ]
     for number, workload in enumerate(workloads):
         down, across = divmod(number, COLUMNS)
-        parts += [f'<g transform="translate({across * PANEL_WIDTH},{down * PANEL_HEIGHT})">',
-                  *_panel([row for row in rows if row["workload"] == workload], versions), "</g>"]
-    legend = [*((f"● {version}", color) for version, color in zip(versions, COLORS, strict=False)),
-              ("- - linear scaling", GRAY)]
+        parts += [
+            f'<g transform="translate({across * PANEL_WIDTH},{down * PANEL_HEIGHT})">',
+            *_panel([row for row in rows if row["workload"] == workload], versions),
+            "</g>",
+        ]
+    legend = [
+        *((f"● {version}", color) for version, color in zip(versions, COLORS, strict=False)),
+        ("- - linear scaling", GRAY),
+    ]
     parts += [_text(width * number / (len(legend) + 1), height - 12, *entry) for number, entry in enumerate(legend, 1)]
     return "\n".join([*parts, "</svg>\n"])

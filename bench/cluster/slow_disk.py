@@ -76,15 +76,22 @@ def measure(cluster: Cluster, case: str, seconds: float) -> dict[str, Any]:
         cluster.settle(*others, copies=False)
         wait_for_clients(load)
         stopped = rate(load, seconds)
-    return {"case": case, "served_again_s": served_s, "per_s": with_fault, "stopped_per_s": stopped,
-            "ratio": round(with_fault / stopped, 2), "failed_sessions": failures}
+    return {
+        "case": case,
+        "served_again_s": served_s,
+        "per_s": with_fault,
+        "stopped_per_s": stopped,
+        "ratio": round(with_fault / stopped, 2),
+        "failed_sessions": failures,
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, help="the cases to run")
     parser.add_argument("--seconds", type=float, default=15, help="how long each rate is measured")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -100,6 +107,7 @@ def run(options: argparse.Namespace) -> None:
                 cluster.destroy()
         print(line(*("never" if value is None else value for value in rows[-1].values())), file=sys.stderr)
     print(json.dumps({"rows": rows}))
-    if any(row["served_again_s"] is None or row["served_again_s"] > TARGET_S or row["ratio"] < TARGET_RATIO
-           for row in rows):
+    if any(
+        row["served_again_s"] is None or row["served_again_s"] > TARGET_S or row["ratio"] < TARGET_RATIO for row in rows
+    ):
         raise SystemExit(1)

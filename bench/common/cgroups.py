@@ -24,14 +24,21 @@ def _hierarchies() -> dict[Path, Path]:
     """Maps each hierarchy that limits or counts CPU time to the cgroup of this process in it."""
     own = [line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines()]
     wanted = [""] if _is_version_2() else ["cpu", "cpuacct"]
-    return {(ROOT / name).resolve(): ROOT / name / path.lstrip("/")
-            for name in wanted for controllers, path in own if name in controllers.split(",")}
+    return {
+        (ROOT / name).resolve(): ROOT / name / path.lstrip("/")
+        for name in wanted
+        for controllers, path in own
+        if name in controllers.split(",")
+    }
 
 
 def require() -> None:
     """Exits with an explanation unless this process can set CPU quotas."""
-    has_controller = ("cpu" in (ROOT / "cgroup.subtree_control").read_text().split() if _is_version_2()
-                      else (ROOT / "cpu/cpu.cfs_quota_us").exists())
+    has_controller = (
+        "cpu" in (ROOT / "cgroup.subtree_control").read_text().split()
+        if _is_version_2()
+        else (ROOT / "cpu/cpu.cfs_quota_us").exists()
+    )
     if not has_controller or not all(os.access(hierarchy, os.W_OK) for hierarchy in _hierarchies()):
         raise SystemExit(f"cannot set CPU quotas: run as root, on a host with the cpu controller enabled in {ROOT}")
 

@@ -65,13 +65,21 @@ class ScriptedNode(Node):
         """Returns the Raft position, the sizes of the log and the process, and whether the node serves clients."""
         status = self.driver.status()
         memory = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
-        return {"role": status.role, "term": status.term, "applied": status.applied_index,
-                "commit": status.commit_index, "ready": self.epoch.begun.is_set() and bool(self.workers.live),
-                "base": self.replica.journal.base_index,
-                "written_mb": self.replica.journal.bytes_written / 1e6, "log_mb": self.replica.journal.size_bytes / 1e6,
-                "rss_mb": int(memory["VmRSS"].split()[0]) / 1e3, "peak_mb": int(memory["VmHWM"].split()[0]) / 1e3,
-                "wal_mb": _size(f"{self.data_dir.state}-wal") / 1e6, "state_mb": _size(str(self.data_dir.state)) / 1e6,
-                "missing": self.repairer.missing}
+        return {
+            "role": status.role,
+            "term": status.term,
+            "applied": status.applied_index,
+            "commit": status.commit_index,
+            "ready": self.epoch.begun.is_set() and bool(self.workers.live),
+            "base": self.replica.journal.base_index,
+            "written_mb": self.replica.journal.bytes_written / 1e6,
+            "log_mb": self.replica.journal.size_bytes / 1e6,
+            "rss_mb": int(memory["VmRSS"].split()[0]) / 1e3,
+            "peak_mb": int(memory["VmHWM"].split()[0]) / 1e3,
+            "wal_mb": _size(f"{self.data_dir.state}-wal") / 1e6,
+            "state_mb": _size(str(self.data_dir.state)) / 1e6,
+            "missing": self.repairer.missing,
+        }
 
     async def _feel(self) -> None:
         """Samples the event loop's lag and the duration of journal syncs."""
@@ -150,8 +158,11 @@ class ScriptedNode(Node):
                     upload = value_of(await self.epoch.execute(c.BeginUpload(session, path, truncate=True)))
                     begun = time.monotonic()
                     manifest = Manifest((chunks - 1) * CHUNK_SIZE + len(CHUNK), 0, chunk_id * chunks)
-                    value_of(await self.epoch.execute(
-                        c.Publish(session, upload["upload"], manifest, upload["placement"], "00" * 32)))
+                    value_of(
+                        await self.epoch.execute(
+                            c.Publish(session, upload["upload"], manifest, upload["placement"], "00" * 32)
+                        )
+                    )
                 finally:
                     took.append((time.monotonic(), time.monotonic() - begun))
                 await trio.sleep(pause_s)
@@ -166,8 +177,9 @@ class ScriptedNode(Node):
         """Stores and publishes a file of new chunks as a worker would, without SSH. Returns the seconds taken."""
         self.replicator.chains = chained
         execute, name = self.epoch.execute, f"worker{time.time_ns():x}"
-        login = c.Login(self.me, self.epoch.number, "demo", "127.0.0.1:1", "bench",
-                        self.state.machine.users.get("demo").credential)
+        login = c.Login(
+            self.me, self.epoch.number, "demo", "127.0.0.1:1", "bench", self.state.machine.users.get("demo").credential
+        )
         session = value_of(await execute(login))["session"]
         worker: Any = SimpleNamespace(name=name, sessions={session: "demo"})
         writer = SegmentWriter(self.data_dir.chunks, name, self.settings.segment_bytes)
@@ -212,6 +224,7 @@ class ScriptedNode(Node):
         Otherwise each file would use memory that was never touched before. In a virtual machine, faulting that memory
         in costs more than everything else.
         """
+
         def forget() -> None:
             for segment in Path(self.data_dir.chunks).glob("*.seg"):
                 with open(segment, "rb") as file:
@@ -241,8 +254,13 @@ class Handle:
     def __init__(self, path: Path) -> None:
         with open(path.with_suffix(".log"), "ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", __name__, str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log,
-                text=True, bufsize=1)
+                [sys.executable, "-m", __name__, str(path)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                bufsize=1,
+            )
         self.path = path
         self._answers: dict[str, Any] = {}
 
@@ -258,8 +276,10 @@ class Handle:
         while do not in self._answers:
             line = self.process.stdout.readline()
             if not line:
-                raise SystemExit(f"the node of {self.path} ended with {self.process.wait()}: "
-                                 f"{self.path.with_suffix('.log').read_text()[-2000:]}")
+                raise SystemExit(
+                    f"the node of {self.path} ended with {self.process.wait()}: "
+                    f"{self.path.with_suffix('.log').read_text()[-2000:]}"
+                )
             done, answer = json.loads(line)
             self._answers[done] = answer
         return self._answers.pop(do)

@@ -50,9 +50,18 @@ class Server:
 
     def options(self, session: int = 0, cipher: str = "") -> list[str]:
         """Returns the options for ssh and sftp. Sessions are distributed over the ports round robin."""
-        return ["-F", "/dev/null", "-i", self.key, "-oIdentitiesOnly=yes", "-oBatchMode=yes", f"-oUser={self.user}",
-                f"-oUserKnownHostsFile={self.known_hosts}", f"-oPort={self.ports[session % len(self.ports)]}",
-                *(["-c", cipher] if cipher else [])]
+        return [
+            "-F",
+            "/dev/null",
+            "-i",
+            self.key,
+            "-oIdentitiesOnly=yes",
+            "-oBatchMode=yes",
+            f"-oUser={self.user}",
+            f"-oUserKnownHostsFile={self.known_hosts}",
+            f"-oPort={self.ports[session % len(self.ports)]}",
+            *(["-c", cipher] if cipher else []),
+        ]
 
 
 class Sshd:
@@ -67,15 +76,23 @@ class Sshd:
         (folder / "known").write_text(f"[127.0.0.1]:{self.port} {(folder / 'host.pub').read_text()}")
         (folder / "config").write_text(
             f"Port {self.port}\nListenAddress 127.0.0.1\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
-            f"StrictModes no\nUsePAM no\nPidFile none\nSubsystem sftp internal-sftp\nPermitRootLogin yes\n{settings}")
+            f"StrictModes no\nUsePAM no\nPidFile none\nSubsystem sftp internal-sftp\nPermitRootLogin yes\n{settings}"
+        )
         if os.getuid() == 0:
             Path("/run/sshd").mkdir(exist_ok=True)
         self.log = folder / "log"
         self.process = subprocess.Popen(
             [str(shutil.which("sshd", path="/usr/sbin:/usr/bin")), "-D", "-E", self.log, "-f", str(folder / "config")],
-            stderr=subprocess.DEVNULL)
-        self.server = Server(getpass.getuser(), str(folder / "user"), str(folder / "known"), [self.port],
-                             str(folder / "files"), [self.process.pid])
+            stderr=subprocess.DEVNULL,
+        )
+        self.server = Server(
+            getpass.getuser(),
+            str(folder / "user"),
+            str(folder / "known"),
+            [self.port],
+            str(folder / "files"),
+            [self.process.pid],
+        )
         login = ["sftp", "-q", "-b", "/dev/null", *self.server.options(), "127.0.0.1"]
         wait_for("sshd", lambda: subprocess.run(login, capture_output=True).returncode == 0)
 
@@ -104,8 +121,15 @@ def _commands_of(folder: Path, release: str, search_path: Sequence[Path]) -> Ite
 
 
 @contextmanager
-def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
-                search_path: Sequence[Path] = (), workers: int = 0) -> Iterator[Cluster]:
+def dev_cluster(
+    folder: Path,
+    nodes: int,
+    *,
+    release: str = "",
+    settings: Sequence[str] = (),
+    search_path: Sequence[Path] = (),
+    workers: int = 0,
+) -> Iterator[Cluster]:
     """Runs a cluster of this checkout, or of the commit `release`. By default, the workers share this host's cores.
 
     `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
@@ -129,12 +153,20 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
 
 
 @contextmanager
-def distant_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
-                    search_path: Sequence[Path] = (), workers: int = 0) -> Iterator[tuple[Cluster, Lines]]:
+def distant_cluster(
+    folder: Path,
+    nodes: int,
+    *,
+    release: str = "",
+    settings: Sequence[str] = (),
+    search_path: Sequence[Path] = (),
+    workers: int = 0,
+) -> Iterator[tuple[Cluster, Lines]]:
     """As `dev_cluster`, with lines between the members. They have no delay or rate limit at first."""
     with ExitStack() as stack:
         cluster = stack.enter_context(
-            dev_cluster(folder, nodes, release=release, settings=settings, search_path=search_path, workers=workers))
+            dev_cluster(folder, nodes, release=release, settings=settings, search_path=search_path, workers=workers)
+        )
         with _commands_of(folder, release, search_path):
             lines = stack.enter_context(Lines(cluster))
         stack.callback(cluster.stop)  # while the members can still reach each other
@@ -145,9 +177,15 @@ def server_of(cluster: Cluster) -> Server:
     """Describes a running cluster. The leader comes last, so that a single session uses a follower, as most do."""
     about, leader = cluster.about, cluster.leader()
     nodes = sorted(about["nodes"], key=lambda node: node["name"] == leader)
-    return Server("demo", about["users"][0]["key"], about["known_hosts"],
-                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/",
-                  [cluster.pid(node["name"]) for node in nodes], cluster)
+    return Server(
+        "demo",
+        about["users"][0]["key"],
+        about["known_hosts"],
+        [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes],
+        "/",
+        [cluster.pid(node["name"]) for node in nodes],
+        cluster,
+    )
 
 
 @contextmanager
@@ -172,14 +210,42 @@ def gluster(folder: Path) -> Iterator[Server]:
     """Runs OpenSSH's server on a GlusterFS replica-3 volume with default settings. Requires root."""
     with ExitStack() as stack:
         server = stack.enter_context(sshd(folder))
-        bricks = stack.enter_context(subprocess.Popen(
-            ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-ec", GLUSTERD, "-", str(folder)],
-            stdin=subprocess.PIPE, stdout=subprocess.DEVNULL))
+        bricks = stack.enter_context(
+            subprocess.Popen(
+                [
+                    "unshare",
+                    "--pid",
+                    "--fork",
+                    "--kill-child",
+                    "--mount-proc",
+                    "bash",
+                    "-ec",
+                    GLUSTERD,
+                    "-",
+                    str(folder),
+                ],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+            )
+        )
         wait_for("the bricks", lambda: (folder / "started").exists() or bricks.poll() is not None)
         if bricks.poll() is not None:
             raise SystemExit("GlusterFS did not start; it requires root and the package glusterfs-server")
-        mount = stack.enter_context(subprocess.Popen(
-            ["glusterfs", "-N", "-s", GLUSTER_HOST, "--volfile-id", "files", "-l", folder / "mount.log", server.home]))
+        mount = stack.enter_context(
+            subprocess.Popen(
+                [
+                    "glusterfs",
+                    "-N",
+                    "-s",
+                    GLUSTER_HOST,
+                    "--volfile-id",
+                    "files",
+                    "-l",
+                    folder / "mount.log",
+                    server.home,
+                ]
+            )
+        )
         stack.callback(mount.terminate)
         wait_for("the mount", lambda: os.path.ismount(server.home))
         stack.callback(subprocess.run, ["umount", "--lazy", server.home])

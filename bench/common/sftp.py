@@ -27,8 +27,13 @@ class Sftp:
     """One session, whose local directory is `local`. `number` selects the server's port."""
 
     def __init__(self, server: Server, number: int, local: Path, cipher: str = "") -> None:
-        self._process = subprocess.Popen(["sftp", "-q", "-b", "-", *server.options(number, cipher), "127.0.0.1"],
-                                         cwd=local, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._process = subprocess.Popen(
+            ["sftp", "-q", "-b", "-", *server.options(number, cipher), "127.0.0.1"],
+            cwd=local,
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
 
     def run(self, commands: Sequence[str]) -> None:
         """Runs the commands and waits until all have finished."""

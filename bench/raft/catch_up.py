@@ -78,8 +78,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--proposers", type=int, default=128, help="concurrent proposers")
     parser.add_argument("--kind", choices=("noop", "command"), default="noop", help="kind of command, as in `commits`")
     parser.add_argument("--stop", type=float, default=5.0, help="seconds for which the follower is paused")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -92,8 +93,11 @@ def run(options: argparse.Namespace) -> None:
         term = leader.ask("look")["term"]
         found: dict[str, Any] = {}
         seconds = 3 + options.stop + 8
-        load = threading.Thread(target=lambda: found.update(
-            leader.ask("watch", proposers=options.proposers, seconds=seconds, kind=options.kind)))
+        load = threading.Thread(
+            target=lambda: found.update(
+                leader.ask("watch", proposers=options.proposers, seconds=seconds, kind=options.kind)
+            )
+        )
         load.start()
         begun = time.monotonic()
         time.sleep(3)
@@ -109,11 +113,16 @@ def run(options: argparse.Namespace) -> None:
             "catching up": summary(found, went_on, went_on + 7),
         }
         terms = leader.ask("look")["term"] - term
-        print(f"{'':14}{'commits/s':>11}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'pause ms':>10}{'loop late ms':>14}",
-              file=sys.stderr)
+        print(
+            f"{'':14}{'commits/s':>11}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'pause ms':>10}{'loop late ms':>14}",
+            file=sys.stderr,
+        )
         for name, row in rows.items():
-            print(f"{name:14}{row['commits_per_s']:>11}{row['p50_ms']:>9}{row['p99_ms']:>9}{row['max_ms']:>9}"
-                  f"{row['longest_pause_ms']:>10}{row['loop_late_ms']:>14}", file=sys.stderr)
+            print(
+                f"{name:14}{row['commits_per_s']:>11}{row['p50_ms']:>9}{row['p99_ms']:>9}{row['max_ms']:>9}"
+                f"{row['longest_pause_ms']:>10}{row['loop_late_ms']:>14}",
+                file=sys.stderr,
+            )
         print(f"elections: {terms}", file=sys.stderr)
         print(json.dumps({"rows": rows, "terms": terms}))
     finally:

@@ -30,8 +30,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=5.0, help="duration of each measurement")
     parser.add_argument("--proposers", type=int, nargs="*", default=PROPOSERS, help="concurrent proposers")
     parser.add_argument("--kinds", nargs="*", default=("noop", "command", "publish"), help="kinds of command")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:

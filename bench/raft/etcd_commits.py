@@ -42,12 +42,19 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=2.5, help="duration of each measurement")
     parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
     parser.add_argument("--proposers", type=int, nargs="*", default=[1, 16, 128, 1000], help="concurrent proposers")
-    parser.add_argument("--role", choices=("leader", "follower"), default="leader",
-                        help="the member that receives the requests")
-    parser.add_argument("--check-perf", nargs="?", const="l", default=None,
-                        help="also run `etcdctl check perf`, which uses gRPC directly, with load s, m, l or xl")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--role", choices=("leader", "follower"), default="leader", help="the member that receives the requests"
+    )
+    parser.add_argument(
+        "--check-perf",
+        nargs="?",
+        const="l",
+        default=None,
+        help="also run `etcdctl check perf`, which uses gRPC directly, with load s, m, l or xl",
+    )
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:

@@ -22,10 +22,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=2.5, help="duration of each measurement")
     parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
     parser.add_argument("--readers", type=int, nargs="*", default=[1, 100], help="concurrent readers")
-    parser.add_argument("--roles", nargs="*", default=["leader", "follower"],
-                        help="the members that receive the requests")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--roles", nargs="*", default=["leader", "follower"], help="the members that receive the requests"
+    )
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:

@@ -57,8 +57,9 @@ class Member:
             on_up=lambda m: self.driver.peer_connected(m),
             on_down=lambda m: self.driver.peer_disconnected(m),
         )
-        self.driver = RaftDriver(replica, lambda member, body: self.links.send(member, "raft", body),
-                                 lambda: self.links.together)
+        self.driver = RaftDriver(
+            replica, lambda member, body: self.links.send(member, "raft", body), lambda: self.links.together
+        )
         self.links.on_message("raft", self.driver.receive)
 
         async def nothing(*_: Any) -> None:

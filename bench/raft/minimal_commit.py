@@ -48,11 +48,15 @@ def commits(folder: Path, count: int) -> tuple[float, float]:
         try:
             for name in ("floor-1", "floor-2"):
                 with socket.create_server(("127.0.0.1", 0)) as listener:
-                    followers.append(multiprocessing.get_context("fork").Process(
-                        target=_follow, args=(listener, server, folder / name)))
+                    followers.append(
+                        multiprocessing.get_context("fork").Process(
+                            target=_follow, args=(listener, server, folder / name)
+                        )
+                    )
                     followers[-1].start()
-                    links.append(client.wrap_socket(socket.create_connection(listener.getsockname()),
-                                                    server_hostname="floor"))
+                    links.append(
+                        client.wrap_socket(socket.create_connection(listener.getsockname()), server_hostname="floor")
+                    )
                 links[-1].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 answers.register(links[-1], selectors.EVENT_READ, links[-1])
             pids = [follower.pid or 0 for follower in followers]

@@ -140,10 +140,14 @@ def figures(took: Took, begun: float, ended: float) -> dict[str, Any]:
     ordered = sorted(span for _, span in within)
     ends = sorted(at for at, _ in within)
     gaps = [after - before for before, after in zip(ends, ends[1:], strict=False)]
-    return {"commits": len(ordered), "seconds": round(ended - begun, 2),
-            "p50_ms": round(1e3 * ordered[len(ordered) // 2], 2),
-            "p99_ms": round(1e3 * ordered[int(len(ordered) * 0.99)], 2), "max_ms": round(1e3 * ordered[-1], 1),
-            "gap_ms": round(1e3 * max(gaps, default=0), 1)}
+    return {
+        "commits": len(ordered),
+        "seconds": round(ended - begun, 2),
+        "p50_ms": round(1e3 * ordered[len(ordered) // 2], 2),
+        "p99_ms": round(1e3 * ordered[int(len(ordered) * 0.99)], 2),
+        "max_ms": round(1e3 * ordered[-1], 1),
+        "gap_ms": round(1e3 * max(gaps, default=0), 1),
+    }
 
 
 def _ready(node: Handle) -> dict[str, Any] | None:
@@ -195,9 +199,11 @@ class Bench:
         more = self.leader.ask("felt", begun=begun, ended=ended)
         took = self._end_load(self.nodes)
         if makers:
-            more |= {"snapshot_s": round(max(snapshot["seconds"] for snapshot in done), 1),
-                    "wal_mb": round(max(look["wal_mb"] for look in looks)),
-                    "peak_mb": round(max(look["peak_mb"] for look in looks))}
+            more |= {
+                "snapshot_s": round(max(snapshot["seconds"] for snapshot in done), 1),
+                "wal_mb": round(max(look["wal_mb"] for look in looks)),
+                "peak_mb": round(max(look["peak_mb"] for look in looks)),
+            }
         self.report(kind, **figures(took, begun, ended), **more)
         if makers:
             self.report("  just after", **figures(took, ended, ended + SETTLE_S))
@@ -223,8 +229,13 @@ class Bench:
         ended = time.monotonic()
         took = self._end_load(others)
         installed = int(back.ask("look")["base"] > end)  # its log starts beyond the last entry that it had
-        self.report("install", **figures(took, begun, ended), peak_mb=round(ready["peak_mb"]), installed=installed,
-                  terms_changed=self.leader.ask("look")["term"] - term)
+        self.report(
+            "install",
+            **figures(took, begun, ended),
+            peak_mb=round(ready["peak_mb"]),
+            installed=installed,
+            terms_changed=self.leader.ask("look")["term"] - term,
+        )
         wait("its state", lambda: back.ask("look")["applied"] >= self.leader.ask("look")["commit"] - 50)
 
     def starts(self) -> None:
@@ -262,9 +273,14 @@ class Bench:
             time.sleep(0.2)
         node.ask("hush")
         node.answer("publish")
-        self.report("long", written_mb=round(look["written_mb"] - begin["written_mb"]),
-                  commits=look["commit"] - begin["commit"], rss_mb_before=round(begin["rss_mb"]),
-                  rss_mb_halfway=round(half["rss_mb"]), **{f"most_{name}": round(most[name]) for name in most})
+        self.report(
+            "long",
+            written_mb=round(look["written_mb"] - begin["written_mb"]),
+            commits=look["commit"] - begin["commit"],
+            rss_mb_before=round(begin["rss_mb"]),
+            rss_mb_halfway=round(half["rss_mb"]),
+            **{f"most_{name}": round(most[name]) for name in most},
+        )
 
     def check(self) -> None:
         """Exits with an error unless all three members have the same state."""
@@ -282,13 +298,19 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--proposers", type=int, default=15, help="concurrent proposers")
     parser.add_argument("--pause-s", type=float, default=0.05, help="each proposer's pause between files")
     parser.add_argument("--replay", type=int, default=50_000, help="entries to replay after SIGKILL")
-    parser.add_argument("--nice", type=int, default=0,
-                        help="nice value of all processes; a negative value requires root")
+    parser.add_argument(
+        "--nice", type=int, default=0, help="nice value of all processes; a negative value requires root"
+    )
     parser.add_argument("--log-mb", type=int, default=500, help="log to write in the long row")
-    parser.add_argument("--only", nargs="*", default=("making", "starts", "long", "install"),
-                        help="parts to run: making (the first three rows), starts, long, install")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--only",
+        nargs="*",
+        default=("making", "starts", "long", "install"),
+        help="parts to run: making (the first three rows), starts, long, install",
+    )
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -298,8 +320,9 @@ def run(options: argparse.Namespace) -> None:
     bench = None
     try:
         bench = Bench(make(folder, options.files, 3, fill), options)
-        bench.report("begin", **{name: round(value) for name, value in bench.leader.ask("look").items()
-                               if name.endswith("_mb")})
+        bench.report(
+            "begin", **{name: round(value) for name, value in bench.leader.ask("look").items() if name.endswith("_mb")}
+        )
         for _ in range(options.rounds if "making" in options.only else 0):
             bench.making("quiet", [])
             bench.making("one snapshot", [bench.leader])

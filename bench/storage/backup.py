@@ -68,13 +68,20 @@ class Setting:
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk with space for ten times the large files "
-                             "(default: the temporary directory)")
+    parser.add_argument(
+        "--dir",
+        type=Path,
+        help="directory for the data, on a real disk with space for ten times the large files "
+        "(default: the temporary directory)",
+    )
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="the parts to run (default: all)")
     parser.add_argument("--target", choices=("directory", "minio"), default="directory", help="the kind of target")
-    parser.add_argument("--cache", choices=("cold", "warm"), default="cold",
-                        help="whether the files that a step reads are in the page cache (default: cold)")
+    parser.add_argument(
+        "--cache",
+        choices=("cold", "warm"),
+        default="cold",
+        help="whether the files that a step reads are in the page cache (default: cold)",
+    )
     parser.add_argument("--large-files", type=int, default=100, help="number of large files")
     parser.add_argument("--large-mb", type=float, default=20.0, help="size of each large file")
     parser.add_argument("--small-files", type=int, default=50_000, help="number of small files")
@@ -95,8 +102,14 @@ def new_cluster(options: argparse.Namespace) -> Iterator[Setting]:
         folder = Path(name).absolute()
         with targets(folder / "targets", options.target) as stores, dev_cluster(folder / "cluster", NODES) as cluster:
             server = server_of(cluster)
-            yield Setting(folder, cluster, server, stores, Meter(folder, options.cache == "cold"),
-                          min(map(resident_mib, server.pids)))
+            yield Setting(
+                folder,
+                cluster,
+                server,
+                stores,
+                Meter(folder, options.cache == "cold"),
+                min(map(resident_mib, server.pids)),
+            )
 
 
 def uploaded(setting: Setting, files: int, file_bytes: int) -> Tree:
@@ -111,12 +124,21 @@ def uploaded(setting: Setting, files: int, file_bytes: int) -> Tree:
 
 
 def compared(data: str, step: str, ours: Cost, theirs: Cost, extra_mib: float | None = None) -> Row:
-    row = {"data": data, "step": step, "seconds": round(ours.seconds, 2), "restic_seconds": round(theirs.seconds, 2),
-           "ratio": round(ours.seconds / theirs.seconds, 3), "cpu_s": round(ours.cpu_s, 2) or None,
-           "restic_cpu_s": round(theirs.cpu_s, 2), "extra_mib": None if extra_mib is None else round(extra_mib)}
-    note(f"  {step:14}{ours.seconds:8.2f} s, restic {theirs.seconds:7.2f} s, ratio {row['ratio']:6.2f}"
-         + (f"; CPU {ours.cpu_s:.1f} s, restic {theirs.cpu_s:.1f} s" if ours.cpu_s else "")
-         + ("" if extra_mib is None else f"; {extra_mib:+.0f} MiB"))
+    row = {
+        "data": data,
+        "step": step,
+        "seconds": round(ours.seconds, 2),
+        "restic_seconds": round(theirs.seconds, 2),
+        "ratio": round(ours.seconds / theirs.seconds, 3),
+        "cpu_s": round(ours.cpu_s, 2) or None,
+        "restic_cpu_s": round(theirs.cpu_s, 2),
+        "extra_mib": None if extra_mib is None else round(extra_mib),
+    }
+    note(
+        f"  {step:14}{ours.seconds:8.2f} s, restic {theirs.seconds:7.2f} s, ratio {row['ratio']:6.2f}"
+        + (f"; CPU {ours.cpu_s:.1f} s, restic {theirs.cpu_s:.1f} s" if ours.cpu_s else "")
+        + ("" if extra_mib is None else f"; {extra_mib:+.0f} MiB")
+    )
     return row
 
 
@@ -161,13 +183,16 @@ def restores(data: str, setting: Setting, tree: Tree, target: Target, restic: Re
 
 def clients(setting: Setting, options: argparse.Namespace) -> Iterator[Row]:
     for row in client_throughput(setting.server, setting.stores, setting.folder, options.rounds, options.seconds):
-        note(f"  {row['workload']:16}{row['alone_mb_s']:7.2f} MB/s alone, {row['beside_mb_s']:7.2f} MB/s beside a "
-             f"backup of {row['backup_mb_s']:.0f} MB/s; {row['extra_mib']:+} MiB")
+        note(
+            f"  {row['workload']:16}{row['alone_mb_s']:7.2f} MB/s alone, {row['beside_mb_s']:7.2f} MB/s beside a "
+            f"backup of {row['backup_mb_s']:.0f} MB/s; {row['extra_mib']:+} MiB"
+        )
         yield row
 
 
 def aims(results: Row) -> Iterator[Row]:
     """Yields each aim for which there is a figure."""
+
     def aim(text: str, measured: float, is_met: bool) -> Row:
         return {"aim": text, "measured": measured, "met": is_met}
 
@@ -179,21 +204,34 @@ def aims(results: Row) -> Iterator[Row]:
         if row["step"] == UNCHANGED:
             of_first = round(row["seconds"] / first_s[row["data"]], 3)
             yield aim(f"{name}: at most {UNCHANGED_RATIO} times restic's time", ratio, ratio <= UNCHANGED_RATIO)
-            yield aim(f"{name}: at most {UNCHANGED_RATIO} times restic's first backup", of_first,
-                      of_first <= UNCHANGED_RATIO)
+            yield aim(
+                f"{name}: at most {UNCHANGED_RATIO} times restic's first backup", of_first, of_first <= UNCHANGED_RATIO
+            )
     for row in results["clients"]:
-        yield aim(f"{row['workload']} keep {KEPT_PERCENT}% of their throughput", row["kept_percent"],
-                  row["kept_percent"] >= KEPT_PERCENT)
+        yield aim(
+            f"{row['workload']} keep {KEPT_PERCENT}% of their throughput",
+            row["kept_percent"],
+            row["kept_percent"] >= KEPT_PERCENT,
+        )
     if extra_mib := [row["extra_mib"] for row in [*rows, *results["clients"]] if row["extra_mib"] is not None]:
         yield aim(f"under {MAX_EXTRA_MIB} MiB of extra memory per node", max(extra_mib), max(extra_mib) < MAX_EXTRA_MIB)
 
 
 def run(options: argparse.Namespace) -> None:
-    sizes = {"large": (options.large_files, round(options.large_mb * 1e6)),
-             "small": (options.small_files, options.small_bytes)}
+    sizes = {
+        "large": (options.large_files, round(options.large_mb * 1e6)),
+        "small": (options.small_files, options.small_bytes),
+    }
     version = restic_version(options.restic) if sizes.keys() & options.only else None
-    results: Row = {"restic": version, "target": options.target, "cache": options.cache, "sizes": sizes, "rows": [],
-                    "clients": [], "site": None}
+    results: Row = {
+        "restic": version,
+        "target": options.target,
+        "cache": options.cache,
+        "sizes": sizes,
+        "rows": [],
+        "clients": [],
+        "site": None,
+    }
     note(f"target: {options.target}; page cache: {options.cache}; {version or 'no comparison'}")
     for data, size in sizes.items():
         is_compared, has_clients = data in options.only, data == "large" and "clients" in options.only
@@ -212,8 +250,10 @@ def run(options: argparse.Namespace) -> None:
         note("second site: waiting for two scheduled runs")
         with new_cluster(options) as setting:
             site = results["site"] = second_site(setting.server, setting.stores, setting.folder)
-        note(f"  recovery point {site['recovery_point_s']} s ({site['lost_files']} uploads lost; a run takes "
-             f"{site['run_s']} s); serves after {site['serves_s']} s; three members after {site['all_members_s']} s")
+        note(
+            f"  recovery point {site['recovery_point_s']} s ({site['lost_files']} uploads lost; a run takes "
+            f"{site['run_s']} s); serves after {site['serves_s']} s; three members after {site['all_members_s']} s"
+        )
     results["aims"] = list(aims(results))
     for one in results["aims"]:
         note(f"{'met' if one['met'] else 'MISSED':7}{one['aim']}: {one['measured']}")

@@ -41,8 +41,11 @@ class Workload:
     file_bytes: int
 
 
-WORKLOADS = (Workload("large uploads", "put", 16 * MIB), Workload("large downloads", "get", 16 * MIB),
-             Workload("small uploads", "put", 4096))
+WORKLOADS = (
+    Workload("large uploads", "put", 16 * MIB),
+    Workload("large downloads", "get", 16 * MIB),
+    Workload("small uploads", "put", 4096),
+)
 
 
 @contextmanager
@@ -74,8 +77,11 @@ def _running(server: Server, workload: Workload, local: Path) -> Iterator[list[S
 
 def _files_per_s(transfers: list[Span], windows: list[Span]) -> float:
     """A transfer that is only partly in a window counts in proportion."""
-    files = sum(max(0.0, min(end, last) - max(begin, first)) / (end - begin)
-                for begin, end in transfers for first, last in windows)
+    files = sum(
+        max(0.0, min(end, last) - max(begin, first)) / (end - begin)
+        for begin, end in transfers
+        for first, last in windows
+    )
     return files / _duration_s(windows)
 
 
@@ -83,8 +89,9 @@ def _duration_s(windows: list[Span]) -> float:
     return sum(last - first for first, last in windows)
 
 
-def client_throughput(server: Server, stores: Targets, local: Path, rounds: int,
-                      seconds: float) -> Iterator[dict[str, Any]]:
+def client_throughput(
+    server: Server, stores: Targets, local: Path, rounds: int, seconds: float
+) -> Iterator[dict[str, Any]]:
     """Alternates between windows without a backup and the beginning of a backup to an empty target."""
     cluster = server.cluster
     assert cluster is not None
@@ -110,9 +117,14 @@ def client_throughput(server: Server, stores: Targets, local: Path, rounds: int,
         for folder in folders.values():
             shutil.rmtree(folder)
         alone_mb_s, beside_mb_s = (_files_per_s(transfers, one) * workload.file_bytes / 1e6 for one in (alone, beside))
-        yield {"workload": workload.name, "alone_mb_s": round(alone_mb_s, 3), "beside_mb_s": round(beside_mb_s, 3),
-               "kept_percent": round(100 * beside_mb_s / alone_mb_s),
-               "backup_mb_s": round(sent_bytes / _duration_s(beside) / 1e6, 1), "extra_mib": round(max(extra_mib))}
+        yield {
+            "workload": workload.name,
+            "alone_mb_s": round(alone_mb_s, 3),
+            "beside_mb_s": round(beside_mb_s, 3),
+            "kept_percent": round(100 * beside_mb_s / alone_mb_s),
+            "backup_mb_s": round(sent_bytes / _duration_s(beside) / 1e6, 1),
+            "extra_mib": round(max(extra_mib)),
+        }
 
 
 def _has_backup_process(server: Server) -> bool:
@@ -183,9 +195,15 @@ def second_site(server: Server, stores: Targets, folder: Path) -> dict[str, Any]
         site.check()
         kept = _verified_uploads(site.server, local, folder)
     lost = acknowledged[kept:]
-    return {"interval_s": INTERVAL_S, "run_s": round(run_s, 1), "kept_files": kept, "lost_files": len(lost),
-            "recovery_point_s": round(destroyed_at - lost[0], 1) if lost else 0.0,
-            "serves_s": round(serves_s, 1), "all_members_s": round(complete_s, 1)}
+    return {
+        "interval_s": INTERVAL_S,
+        "run_s": round(run_s, 1),
+        "kept_files": kept,
+        "lost_files": len(lost),
+        "recovery_point_s": round(destroyed_at - lost[0], 1) if lost else 0.0,
+        "serves_s": round(serves_s, 1),
+        "all_members_s": round(complete_s, 1),
+    }
 
 
 def _verified_uploads(server: Server, local: Path, folder: Path) -> int:

@@ -41,7 +41,8 @@ class Tree:
         names = self.names if names is None else names
         found = {str(path.relative_to(copy)) for path in copy.rglob("*") if path.is_file()}
         wrong = found.symmetric_difference(names) or [
-            name for name in names if not filecmp.cmp(self.folder / name, copy / name, shallow=False)]
+            name for name in names if not filecmp.cmp(self.folder / name, copy / name, shallow=False)
+        ]
         if wrong:
             raise SystemExit(f"{len(wrong)} restored files in {copy} are missing, surplus or different: {min(wrong)}")
         shutil.rmtree(copy)

@@ -89,11 +89,15 @@ class Restic:
 
     def __init__(self, program: str, stores: Targets, cache: Path) -> None:
         self._program, self.target, self.cache = program, stores.new(), cache
-        self._env = {"PATH": os.defpath, "RESTIC_CACHE_DIR": str(cache),
-                     "RESTIC_PASSWORD_FILE": str(stores.passphrase_file),
-                     "RESTIC_REPOSITORY": ("s3:" if self.target.address else "") + self.target.location.url,
-                     "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
-                     "AWS_DEFAULT_REGION": "us-east-1"}
+        self._env = {
+            "PATH": os.defpath,
+            "RESTIC_CACHE_DIR": str(cache),
+            "RESTIC_PASSWORD_FILE": str(stores.passphrase_file),
+            "RESTIC_REPOSITORY": ("s3:" if self.target.address else "") + self.target.location.url,
+            "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+            "AWS_DEFAULT_REGION": "us-east-1",
+        }
         self.run("init")
 
     def run(self, *words: Any, cwd: Path | None = None) -> None:
@@ -129,9 +133,22 @@ class RestoredSite:
 
     def serve(self, source: Sequence[str], name: str) -> None:
         """Restores the first member and starts it. Returns when a client has downloaded the file `name`."""
-        raftmft("restore", "--from", *source, "--data-dir", self._first.data_dir, "--name", self._first.name,
-                "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options(),
-                "--sftp-port", str(self.server.ports[0]))
+        raftmft(
+            "restore",
+            "--from",
+            *source,
+            "--data-dir",
+            self._first.data_dir,
+            "--name",
+            self._first.name,
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *port_options(),
+            "--sftp-port",
+            str(self.server.ports[0]),
+        )
         self._start(self._first)
         wait_for("the restored node", self._is_ready, PATIENCE_S)
         with closing(Sftp(self.server, 0, self._hosts.folder)) as session:

@@ -43,8 +43,13 @@ def timed(step: Callable[[int], None], budget_s: float) -> float:
     return count / (time.perf_counter() - began)
 
 
-def take_turns(ways: dict[str, tuple[Callable[[int], None], Callable[[], None]]], budget_s: float, most: int,
-               sync_every: int, chance: random.Random) -> tuple[dict[str, float], int]:
+def take_turns(
+    ways: dict[str, tuple[Callable[[int], None], Callable[[], None]]],
+    budget_s: float,
+    most: int,
+    sync_every: int,
+    chance: random.Random,
+) -> tuple[dict[str, float], int]:
     """Runs the methods in random order, `sync_every` puts and one sync at a time, until the time budget is spent.
 
     Returns each method's puts per second, and the number of puts per method.
@@ -99,9 +104,12 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
         places[chunk_id] = end
         end += format.aligned(format.RECORD_HEADER + size)
 
-    ways = {"put": (put, store.sync), "bare_put": (bare_put, lambda: os.fdatasync(fd)),
-            "hashed_put": (hashed_put, lambda: os.fdatasync(hashed_fd)),
-            "least_put": (least_put, lambda: os.fdatasync(least_fd))}
+    ways = {
+        "put": (put, store.sync),
+        "bare_put": (bare_put, lambda: os.fdatasync(fd)),
+        "hashed_put": (hashed_put, lambda: os.fdatasync(hashed_fd)),
+        "least_put": (least_put, lambda: os.fdatasync(least_fd)),
+    }
     result, written = take_turns(ways, budget_s, MAX_BYTES // size, sync_every, chance)
     picks = [chance.choice(ids) for _ in range(4096)]
 
@@ -131,8 +139,9 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
     parser.add_argument("--budget-s", type=float, default=0.5, help="seconds for each method per round")
     parser.add_argument("--sync-every", type=int, default=64, help="chunks between syncs")
@@ -142,11 +151,15 @@ def run(options: argparse.Namespace) -> None:
     report: dict[str, Any] = {"rounds": options.rounds, "sync_every": options.sync_every, "sizes": {}}
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         for size in SIZES:
-            rounds = [one_round(Path(folder), size, options.budget_s, options.sync_every, n)
-                      for n in range(options.rounds)]
+            rounds = [
+                one_round(Path(folder), size, options.budget_s, options.sync_every, n) for n in range(options.rounds)
+            ]
             median = {key: round(statistics.median(r[key] for r in rounds), 1) for key in rounds[0]}
-            ratios = {f"{way}{kind}_ratio": round(statistics.median(r[way] / r[f"{beside}_{way}"] for r in rounds), 2)
-                      for way in ("put", "get") for kind, beside in (("", "bare"), ("_hashed", "hashed"))}
+            ratios = {
+                f"{way}{kind}_ratio": round(statistics.median(r[way] / r[f"{beside}_{way}"] for r in rounds), 2)
+                for way in ("put", "get")
+                for kind, beside in (("", "bare"), ("_hashed", "hashed"))
+            }
             ratios["least_ratio"] = round(statistics.median(r["least_put"] / r["bare_put"] for r in rounds), 2)
             report["sizes"][size] = median | ratios
     print(json.dumps(report, indent=2))

@@ -37,8 +37,15 @@ from tests.support.suite import forked
 
 FILE_BYTES, BATCH, SESSIONS = 16, 1000, 10
 REPAIR_AFTER_S = 5
-CONSTANT = ("upload one file", "delete one file", "upload 1,000 files", "delete 1,000 files", "entries",
-            "start after SIGKILL", "backup of one new file")
+CONSTANT = (
+    "upload one file",
+    "delete one file",
+    "upload 1,000 files",
+    "delete 1,000 files",
+    "entries",
+    "start after SIGKILL",
+    "backup of one new file",
+)
 """The operations that may cost at most MAX_RATIO times as much at ten times the files."""
 MAX_RATIO, MAX_STEP_MS, MAX_MIB = 2, 50, 400
 MIN_FILES_PER_ROUND_TRIP, MIN_CLIENT_SHARE = 50, 0.8
@@ -128,15 +135,20 @@ def missed_targets(costs: dict[int, dict[str, Cost]], repair: dict[str, dict[str
     for (_, smaller), (files, larger) in pairwise(costs.items()):
         for operation in filter(larger.__contains__, CONSTANT):
             before, after = asdict(smaller[operation]), asdict(larger[operation])
-            missed += [f"{operation}, {files:,} files: {key} grows from {before[key]} to {after[key]}"
-                       for key in ("cpu_s", "written_mb") if after[key] > MAX_RATIO * before[key]]
+            missed += [
+                f"{operation}, {files:,} files: {key} grows from {before[key]} to {after[key]}"
+                for key in ("cpu_s", "written_mb")
+                if after[key] > MAX_RATIO * before[key]
+            ]
     for files, rows in costs.items():
         for operation, cost in rows.items():
             if cost.step_ms > MAX_STEP_MS or cost.peak_mib > MAX_MIB:
                 missed.append(f"{operation}, {files:,} files: a step of {cost.step_ms} ms, {cost.peak_mib} MiB")
-    return missed + [f"repair beside {client}: {row}" for client, row in repair.items()
-                     if row["files_per_round_trip"] < MIN_FILES_PER_ROUND_TRIP
-                     or row["client_share"] < MIN_CLIENT_SHARE]
+    return missed + [
+        f"repair beside {client}: {row}"
+        for client, row in repair.items()
+        if row["files_per_round_trip"] < MIN_FILES_PER_ROUND_TRIP or row["client_share"] < MIN_CLIENT_SHARE
+    ]
 
 
 @contextmanager
@@ -151,12 +163,22 @@ def data_folder(options: argparse.Namespace, files: int) -> Iterator[Path]:
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
-    parser.add_argument("--keep", type=Path, metavar="DIR",
-                        help="keep the populated nodes here, so that later runs can measure the remaining parts")
-    parser.add_argument("--files", type=int, nargs="+", default=[100_000, 1_000_000],
-                        help="the sizes, from 2000, each ten times the previous one (default: 100000 1000000)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
+    parser.add_argument(
+        "--keep",
+        type=Path,
+        metavar="DIR",
+        help="keep the populated nodes here, so that later runs can measure the remaining parts",
+    )
+    parser.add_argument(
+        "--files",
+        type=int,
+        nargs="+",
+        default=[100_000, 1_000_000],
+        help="the sizes, from 2000, each ten times the previous one (default: 100000 1000000)",
+    )
     parser.add_argument("--only", nargs="*", choices=[*PARTS, "repair"], default=[*PARTS, "repair"], help="the parts")
     parser.add_argument("--entries", type=int, default=100_000, help="the number of log entries in the row `entries`")
     parser.add_argument("--repair-files", type=int, default=100_000, help="the number of files in the part `repair`")
@@ -175,13 +197,19 @@ def run(options: argparse.Namespace) -> None:
             for part in parts:
                 part(site, options)
             costs[files] = site.costs
-            sizes[files] = {entry.name: sum(path.stat().st_blocks * 512 for path in entry.rglob("*")) // 10**6
-                            for entry in Path(folder, "c/n1").iterdir() if entry.is_dir()}
+            sizes[files] = {
+                entry.name: sum(path.stat().st_blocks * 512 for path in entry.rglob("*")) // 10**6
+                for entry in Path(folder, "c/n1").iterdir()
+                if entry.is_dir()
+            }
     if "repair" in options.only:
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             repair = measure_repair(Path(folder), options.repair_files, options.release)
     missed = missed_targets(costs, repair)
     print(*(f"missed: {line}" for line in missed), sep="\n", file=sys.stderr)
-    rows = [{"files": files, "operation": operation, **asdict(cost)}
-            for files, found in costs.items() for operation, cost in found.items()]
+    rows = [
+        {"files": files, "operation": operation, **asdict(cost)}
+        for files, found in costs.items()
+        for operation, cost in found.items()
+    ]
     print(json.dumps({"rows": rows, "disk_mb": sizes, "repair": repair, "missed": missed}))

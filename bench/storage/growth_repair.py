@@ -36,6 +36,7 @@ def repair_beside(site: Site, session: Sftp, commands: list[str], files: int) ->
     """Empties the chunk store of n3. Returns its files and the client's batches per second during the whole repair,
     including the walk that finds the missing chunks.
     """
+
     def repaired() -> float:
         return site.metric("repaired_chunks_total", "n3")
 
@@ -56,12 +57,16 @@ def compare_clients(site: Site, files: int, local: Path) -> dict[str, dict[str, 
     server, found = server_of(site.cluster), {}
     with sessions(replace(server, ports=server.ports[-1:]), 1, local) as (session,):
         # The baseline polls n3 too, so that this costs the client equally in both measurements.
-        healthy = {client: batches_per_s(session, commands, lambda: site.metric("has_quorum", "n3") > 0, BASELINE_S)
-                   for client, commands in CLIENTS.items()}
+        healthy = {
+            client: batches_per_s(session, commands, lambda: site.metric("has_quorum", "n3") > 0, BASELINE_S)
+            for client, commands in CLIENTS.items()
+        }
         for client, commands in CLIENTS.items():
             files_per_s, client_per_s = repair_beside(site, session, commands, files)
-            found[client] = {"files_per_round_trip": round(files_per_s * ROUND_TRIP_S, 1),
-                             "client_share": round(client_per_s / healthy[client], 2)}
+            found[client] = {
+                "files_per_round_trip": round(files_per_s * ROUND_TRIP_S, 1),
+                "client_share": round(client_per_s / healthy[client], 2),
+            }
             print(f"repair beside {client}: {found[client]}", file=sys.stderr)
     return found
 
@@ -70,8 +75,10 @@ def measure_repair(folder: Path, files: int, release: str) -> dict[str, dict[str
     """Returns the figures for each of CLIENTS."""
     write_new(folder / "small", FILE_BYTES)
     write_new(folder / "big", 128 * MIB)
-    with (populated_site(folder / "c", 3, files, FILE_BYTES, release) as site,
-          Lines(cluster := site.cluster, lambda: site.start(*cluster.names)) as lines):
+    with (
+        populated_site(folder / "c", 3, files, FILE_BYTES, release) as site,
+        Lines(cluster := site.cluster, lambda: site.start(*cluster.names)) as lines,
+    ):
         cluster.sftp("n1", f"put {folder}/big\n")
         cluster.settle()
         lines.set_round_trip(ROUND_TRIP_S)

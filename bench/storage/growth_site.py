@@ -100,7 +100,8 @@ class Site:
         hosts.join(name, hosts.token(Host("n1", folder / "n1")))
         (port,) = re.findall(r"(?m)^admin_port = (\d+)", (folder / name / "raftmft.toml").read_text())
         self.cluster.about["nodes"].append(
-            {"name": name, "data_dir": str(folder / name), "admin": f"http://127.0.0.1:{port}"})
+            {"name": name, "data_dir": str(folder / name), "admin": f"http://127.0.0.1:{port}"}
+        )
         self.cluster.start_node(name)
         self.wait("its state", lambda: self.metric("file_bytes", name) >= self.metric("file_bytes") > 0)
 
@@ -133,14 +134,25 @@ class Site:
         seconds = time.monotonic() - began
         self.wait_quiet()
         pid = cluster.pid("n1")
-        steps = [(float(took), f"{log.stem} {task}") for log in cluster.folder.glob("*.steps")
-                 for took, _, task in (line.partition(" ") for line in log.read_text().splitlines())]
+        steps = [
+            (float(took), f"{log.stem} {task}")
+            for log in cluster.folder.glob("*.steps")
+            for took, _, task in (line.partition(" ") for line in log.read_text().splitlines())
+        ]
         peak_kib = max(_counter(cluster.pid(name), "status", "VmHWM") for name in cluster.running())
-        cost = Cost(round(seconds, 2), round(_cpu_s(pid) - cpu_before, 2), round(_written_mb(pid) - written_before, 2),
-                    peak_kib // 1024, *max(steps, default=(0.0, "")))
+        cost = Cost(
+            round(seconds, 2),
+            round(_cpu_s(pid) - cpu_before, 2),
+            round(_written_mb(pid) - written_before, 2),
+            peak_kib // 1024,
+            *max(steps, default=(0.0, "")),
+        )
         self.costs[operation] = cost
-        print(f"{operation:24}{cost.seconds:8.1f} s{cost.cpu_s:8.2f} CPU s{cost.written_mb:10.2f} MB written"
-              f"{cost.peak_mib:6} MiB{cost.step_ms:7.1f} ms {cost.step_task}", file=sys.stderr)
+        print(
+            f"{operation:24}{cost.seconds:8.1f} s{cost.cpu_s:8.2f} CPU s{cost.written_mb:10.2f} MB written"
+            f"{cost.peak_mib:6} MiB{cost.step_ms:7.1f} ms {cost.step_task}",
+            file=sys.stderr,
+        )
 
 
 @contextmanager

@@ -70,9 +70,15 @@ def fill(way: str, chunks: int, folder: str) -> dict[str, Any]:
     index = ChunkIndex(folder, persistent=True)
     started, chance, lookups = time.process_time(), random.Random(0), min(chunks, LOOKUPS)
     assert len(index) == chunks and all(index.get(chance.randbytes(32)) for _ in range(lookups))
-    return {"way": way, "chunks": chunks, "mib": counter("status", "VmHWM") - resident_kib >> 10,
-            "written_a_chunk": written // chunks, "cpu_s": round(filled - begun, 1),
-            "start_s": round(started - filled, 3), "lookup_us": round((time.process_time() - started) / lookups * 1e6)}
+    return {
+        "way": way,
+        "chunks": chunks,
+        "mib": counter("status", "VmHWM") - resident_kib >> 10,
+        "written_a_chunk": written // chunks,
+        "cpu_s": round(filled - begun, 1),
+        "start_s": round(started - filled, 3),
+        "lookup_us": round((time.process_time() - started) / lookups * 1e6),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -83,8 +89,7 @@ def run(options: argparse.Namespace) -> None:
     found = []
     for chunks in options.chunks:
         for way in WAYS:
-            done = subprocess.run([sys.executable, "-m", __name__, way, str(chunks)],
-                                  capture_output=True, check=True)
+            done = subprocess.run([sys.executable, "-m", __name__, way, str(chunks)], capture_output=True, check=True)
             row = json.loads(done.stdout)
             found.append(row)
             print(row, file=sys.stderr)

@@ -24,6 +24,7 @@ MIB, LOOK_EVERY_S, QUIET = 1 << 20, 5.0, 1.25
 
 def taken(cluster: Cluster) -> list[int]:
     """Returns the bytes that each member's chunks occupy on disk."""
+
     def size(name: str) -> int:
         total = 0
         for entry in os.scandir(cluster.folder / name / "chunks"):
@@ -32,12 +33,14 @@ def taken(cluster: Cluster) -> list[int]:
             except FileNotFoundError:
                 continue  # the segment has just been reclaimed
         return total
+
     return [size(name) for name in cluster.names]
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--files", type=int, default=16, help="number of files")
     parser.add_argument("--mib", type=int, default=16, help="size of each file")
     parser.add_argument("--rate", type=float, default=20.0, help="MiB per second")
@@ -72,9 +75,13 @@ def run(options: argparse.Namespace) -> None:
             client.join()
             rate, began = written * options.mib / (time.monotonic() - began), time.monotonic()
             wait_for("quiet", lambda: max(taken(cluster)) <= QUIET * live, 600)
-            found = {"mib_s": round(rate, 1), "most": round(max(ratios), 2), "median": round(sorted(ratios)[
-                len(ratios) // 2], 2), "quiet": round(max(taken(cluster)) / live, 2),
-                "wait_s": round(time.monotonic() - began)}
+            found = {
+                "mib_s": round(rate, 1),
+                "most": round(max(ratios), 2),
+                "median": round(sorted(ratios)[len(ratios) // 2], 2),
+                "quiet": round(max(taken(cluster)) / live, 2),
+                "wait_s": round(time.monotonic() - began),
+            }
         finally:
             over.set()
             cluster.stop()

@@ -59,13 +59,18 @@ def reclaim(folder: Path, size: int, total: int, kept: float, punches: bool) -> 
     after = store.usage()
     store.close()
     gb = (before.on_disk - after.on_disk) / 1e9
-    return {"s_per_gb": round(took / gb, 3), "cpu_s_per_gb": round(worked / gb, 3),
-            "rewritten_mib": rewritten >> 20, "ratio": round(after.on_disk / after.live, 3)}
+    return {
+        "s_per_gb": round(took / gb, 3),
+        "cpu_s_per_gb": round(worked / gb, 3),
+        "rewritten_mib": rewritten >> 20,
+        "ratio": round(after.on_disk / after.live, 3),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--mib", type=int, default=512, help="size of the store")
 
 

@@ -69,12 +69,14 @@ def cached_bytes(folder: Path) -> int:
 
 async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
     """Runs one scrub and returns its figures."""
+
     async def files_of(_: Any) -> dict[bytes, str]:
         return {}
 
     repairer: Any = Repairer()
-    scrubber = Scrubber(store, LocalChunks(store), repairer, folder / "mark", lambda: 0,
-                        lambda: time.time_ns() // 1_000_000, files_of)
+    scrubber = Scrubber(
+        store, LocalChunks(store), repairer, folder / "mark", lambda: 0, lambda: time.time_ns() // 1_000_000, files_of
+    )
     async with trio.open_nursery() as nursery:
         await nursery.start(scrubber.run)
         began, cpu = time.perf_counter(), time.process_time()
@@ -88,8 +90,9 @@ async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--mib", type=int, default=512, help="size of the store")
 
 
@@ -99,8 +102,11 @@ def run(options: argparse.Namespace) -> None:
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             chunks = Path(folder) / "chunks"
             store = fill(chunks, size, options.mib << 20)
-            row = {"chunk_bytes": size, **trio.run(scrub, store, Path(folder)),
-                   "cached_mib": cached_bytes(chunks) >> 20}
+            row = {
+                "chunk_bytes": size,
+                **trio.run(scrub, store, Path(folder)),
+                "cached_mib": cached_bytes(chunks) >> 20,
+            }
             store.close()
         rows.append(row)
         print(row, file=sys.stderr)

@@ -37,15 +37,19 @@ def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
     db = database.open_state(path)
     db.execute("BEGIN")
     for file in range(chunks // a_file):
-        db.execute("INSERT INTO inodes VALUES (?,1,420,1000,1000,0,0,0,?,0,?,'',?,1,x'')",
-                   (file + 1, a_file * CHUNK_SIZE, chance.randbytes(32 * a_file), file + 1))
+        db.execute(
+            "INSERT INTO inodes VALUES (?,1,420,1000,1000,0,0,0,?,0,?,'',?,1,x'')",
+            (file + 1, a_file * CHUNK_SIZE, chance.randbytes(32 * a_file), file + 1),
+        )
     db.execute("COMMIT")
     db.close()
     chance, others = random.Random(1), random.Random(2)
     for number, first in enumerate(range(0, chunks, PER_SEGMENT)):
         ids = chance.randbytes(32 * min(PER_SEGMENT, chunks - first)) + others.randbytes(32 * PER_SEGMENT // GARBAGE)
-        table.load(format.segment_name("w", number), b"".join(
-            format.pack_entry(ids[at : at + 32], 32 + 48 * at, 1 << 20) for at in range(0, len(ids), 32)))
+        table.load(
+            format.segment_name("w", number),
+            b"".join(format.pack_entry(ids[at : at + 32], 32 + 48 * at, 1 << 20) for at in range(0, len(ids), 32)),
+        )
     return table
 
 
@@ -55,15 +59,21 @@ def measure(chunks: int, a_file: int, folder: str) -> dict[str, Any]:
     path = str(Path(folder) / "state.db")
     table = fill(path, chunks, a_file)
     sweeper: Any = SimpleNamespace(
-        _state=SimpleNamespace(machine=SimpleNamespace(path=path)), _storage=SimpleNamespace(index=table), _turn=0)
+        _state=SimpleNamespace(machine=SimpleNamespace(path=path)), _storage=SimpleNamespace(index=table), _turn=0
+    )
     marks, began = Marks(len(table)), time.process_time()
     Sweeper._mark_contents(sweeper, marks)
     marked = time.process_time()
     found = Sweeper._unmarked(sweeper, marks)
     looked = time.process_time()
-    return {"chunks": chunks, "a_file": a_file, "mark_s": round((marked - began) / chunks * 1e6, 2),
-            "look_s": round((looked - marked) / chunks * 1e6, 2), "marks_mb": round(marks.size / 1e6, 1),
-            "found": round(len(found) / (len(table) - chunks), 2)}
+    return {
+        "chunks": chunks,
+        "a_file": a_file,
+        "mark_s": round((marked - began) / chunks * 1e6, 2),
+        "look_s": round((looked - marked) / chunks * 1e6, 2),
+        "marks_mb": round(marks.size / 1e6, 1),
+        "found": round(len(found) / (len(table) - chunks), 2),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

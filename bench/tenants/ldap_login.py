@@ -25,6 +25,7 @@ DELAY_S, HEAD_START_S = 0.5, 1.0
 
 def measure(cluster: Cluster, case: str) -> dict[str, Any]:
     """Logs both users in through each node, and returns the medians."""
+
     def log_in(node: str, user: str) -> tuple[float, str]:
         began_s = time.monotonic()
         done = cluster.sftp_with_password(node, "ls\n", "the right one", user, "-v")
@@ -40,15 +41,20 @@ def measure(cluster: Cluster, case: str) -> dict[str, Any]:
             pairs.append((waiting.result(), local))
     row: dict[str, Any] = {"case": case}
     for who, runs in zip(("directory", "local"), zip(*pairs, strict=True), strict=True):
-        row |= {who: ", ".join({result for _, result in runs}),
-                f"{who}_s": round(statistics.median(s for s, _ in runs), 2)}
-    print("{case:<28} {directory:<16} {directory_s:5.2f} s   local user: {local} {local_s:.2f} s".format(**row),
-          file=sys.stderr)
+        row |= {
+            who: ", ".join({result for _, result in runs}),
+            f"{who}_s": round(statistics.median(s for s, _ in runs), 2),
+        }
+    print(
+        "{case:<28} {directory:<16} {directory_s:5.2f} s   local user: {local} {local_s:.2f} s".format(**row),
+        file=sys.stderr,
+    )
     return row
 
 
 def cases(cluster: Cluster, slapd: Slapd) -> list[dict[str, Any]]:
     """Runs all cases in sequence on one cluster."""
+
     def case(name: str, *options: str) -> None:
         if options:
             cluster.run("directory", "set", "corp", *options)

@@ -35,11 +35,21 @@ def document(users: int, groups: int, key: str) -> dict[str, Any]:
     hashed = hash_password(os.urandom(16).hex())
     return {
         "folders": {f"f{n}": {"quota_bytes": "1GiB"} for n in range(groups)},
-        "groups": {f"g{n}": {"max_sessions": 100, "grants": [
-            {"folder": f"f{n}", "rights": "all"}, {"folder": f"f{(n + 1) % groups}", "rights": "pick-up"}]}
-            for n in range(groups)},
-        "users": {f"u{n}": {"keys": [key], "password_hash": hashed, "groups": [f"g{n % groups}", f"g{n // 7 % groups}"]}
-                  for n in range(users)}}
+        "groups": {
+            f"g{n}": {
+                "max_sessions": 100,
+                "grants": [
+                    {"folder": f"f{n}", "rights": "all"},
+                    {"folder": f"f{(n + 1) % groups}", "rights": "pick-up"},
+                ],
+            }
+            for n in range(groups)
+        },
+        "users": {
+            f"u{n}": {"keys": [key], "password_hash": hashed, "groups": [f"g{n % groups}", f"g{n // 7 % groups}"]}
+            for n in range(users)
+        },
+    }
 
 
 def timed(what: str, work: Callable[[], object]) -> None:
@@ -54,8 +64,9 @@ async def logins(cluster: Cluster, users: int) -> list[float]:
     for n in range(LOGINS):
         host, port = cluster.node(cluster.names[n % 3])["sftp"].rsplit(":", 1)
         began = time.monotonic()
-        async with asyncssh.connect(host, int(port), username=f"u{n * 61 % users}", client_keys=[key],
-                                    known_hosts=None, config=None) as connection:
+        async with asyncssh.connect(
+            host, int(port), username=f"u{n * 61 % users}", client_keys=[key], known_hosts=None, config=None
+        ) as connection:
             assert len(await (await connection.start_sftp_client()).listdir()) >= 4
             times.append(1000 * (time.monotonic() - began))
     return times
@@ -81,25 +92,33 @@ def grow(cluster: Cluster, users: int, groups: int) -> None:
     times = asyncio.run(logins(cluster, users))
     with closing(sqlite3.connect(f"file:{cluster.folder}/n1/state/state.db?mode=ro", uri=True)) as db:
         (size,) = db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()
-    print(f"  login: p50 {statistics.median(times):.1f} ms, p99 {statistics.quantiles(times, n=100)[-1]:.1f} ms; "
-          f"state: {size / 1e6:.1f} MB; elections: {cluster.status()['term'] - term}")
+    print(
+        f"  login: p50 {statistics.median(times):.1f} ms, p99 {statistics.quantiles(times, n=100)[-1]:.1f} ms; "
+        f"state: {size / 1e6:.1f} MB; elections: {cluster.status()['term'] - term}"
+    )
 
 
 def news(cluster: Cluster) -> None:
     p = Partners(cluster, "partner")
     cluster.run("config", "set", "guess.always", "127.0.0.1")
     p.rush([p.name], ["n1"], password="wrong", source="127.0.20.1")
-    timed("a wrong password is known to all nodes", lambda: wait_for("it", lambda: all(
-        p.ask("GET", "attempts", name)["attempts"] for name in cluster.names)))
+    timed(
+        "a wrong password is known to all nodes",
+        lambda: wait_for("it", lambda: all(p.ask("GET", "attempts", name)["attempts"] for name in cluster.names)),
+    )
     sessions = p.rush([p.name] * 2)
-    timed("a disabled user's sessions end", lambda: (
-        p.set("user", enabled=False), p.at_once([one.wait_closed() for one in sessions])))
+    timed(
+        "a disabled user's sessions end",
+        lambda: (p.set("user", enabled=False), p.at_once([one.wait_closed() for one in sessions])),
+    )
     wait_for("their end", lambda: not p.sessions())
     p.set("user", enabled=True, max_sessions=1)
     p.rush([p.name], ["n1"])
     cluster.kill(dead := p.sessions()[0]["member"])
-    timed("a login at the session limit, after the other session's node was killed",
-          lambda: p.rush([p.name], [min(set(cluster.names) - {dead})])[0])
+    timed(
+        "a login at the session limit, after the other session's node was killed",
+        lambda: p.rush([p.name], [min(set(cluster.names) - {dead})])[0],
+    )
     p.leave()
 
 

@@ -49,8 +49,11 @@ def page_times(site: Site) -> dict[str, int]:
         page.wait_for_selector("[aria-busy]", state="detached")
         first_ms = round(page.evaluate("performance.now()"))
         names = page.evaluate("async () => (await import('/static/bundle.js')).$modules['texts.js'].T.pages")
-        places = [f"{name}?name={name_of(4)}" if name in OF_ONE_PARTNER else name
-                  for name in names if name not in WITHOUT_ITEMS] + ["group?name=everyone", "users?unused=90"]
+        places = [
+            f"{name}?name={name_of(4)}" if name in OF_ONE_PARTNER else name
+            for name in names
+            if name not in WITHOUT_ITEMS
+        ] + ["group?name=everyone", "users?unused=90"]
         rounds = [{place: page.evaluate(OPEN_PAGE, place) for place in places} for _ in range(PAGE_ROUNDS)]
     times = {"first load": first_ms} | {place: round(median(one[place] for one in rounds)) for place in places}
     print("\n".join(f"{place:32}{ms:8} ms" for place, ms in times.items()), file=sys.stderr)
@@ -100,8 +103,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    with (tempfile.TemporaryDirectory(dir=options.dir) as folder, socket.socket() as unused,
-          populated_site(Path(folder, "c"), 1, 0, 0, "") as site):
+    with (
+        tempfile.TemporaryDirectory(dir=options.dir) as folder,
+        socket.socket() as unused,
+        populated_site(Path(folder, "c"), 1, 0, 0, "") as site,
+    ):
         unused.bind(("127.0.0.1", 0))  # nothing is due during the run, and this port refuses connections
         measure(site, options.partners, f"127.0.0.1:{unused.getsockname()[1]}")
         pages = {"page_ms": page_times(site)} if options.pages else {}

@@ -53,13 +53,20 @@ class Run:
 
     async def put(self, count: int, sessions: int = SESSIONS) -> float:
         """Uploads files until `count` more are acknowledged, and returns files per second."""
+
         async def session(turn: int) -> None:
             while len(self.closed) < end:
                 host, port = self.cluster.node(self.cluster.names[(turn := turn + 1) % 3])["sftp"].rsplit(":", 1)
                 try:
-                    async with asyncssh.connect(host, int(port), username="demo", known_hosts=None, config=None,
-                                                client_keys=[self.cluster.about["users"][0]["key"]],
-                                                encryption_algs=["aes128-gcm@openssh.com"]) as connection:
+                    async with asyncssh.connect(
+                        host,
+                        int(port),
+                        username="demo",
+                        known_hosts=None,
+                        config=None,
+                        client_keys=[self.cluster.about["users"][0]["key"]],
+                        encryption_algs=["aes128-gcm@openssh.com"],
+                    ) as connection:
                         sftp = await connection.start_sftp_client()
                         while len(self.closed) < end:
                             file = await sftp.open(name := str(next(self.numbers)), "wb")
@@ -93,17 +100,22 @@ class Run:
             if len(rates[sessions, enabled]) == 3 and enabled:
                 waits = statistics.quantiles([1000 * (at - self.closed[one]) for one, at in self.heard.items()], n=100)
                 without, with_it = (statistics.median(rates[sessions, flag]) for flag in (False, True))
-                print(f"{sessions} sessions: {without:.0f} puts/s without the rule, {with_it:.0f} delivered with it; "
-                      f"CLOSE sent to webhook p50 {waits[49]:.1f} ms, p99 {waits[98]:.1f} ms", flush=True)
+                print(
+                    f"{sessions} sessions: {without:.0f} puts/s without the rule, {with_it:.0f} delivered with it; "
+                    f"CLOSE sent to webhook p50 {waits[49]:.1f} ms, p99 {waits[98]:.1f} ms",
+                    flush=True,
+                )
                 self.forget()
 
     async def burst(self, count: int) -> None:
         self.slow_s = 2.0
         rate, waiting = await self.put(count), self.ask("GET", "rules/r")["waiting"]
         self.slow_s = 0.0
-        print(f"{count} files at a receiver that takes 2 s: {rate:.0f} puts/s, {waiting} events waited; delivered "
-              f"{await self.delivered():.0f} s after it was quick again, {len(self.closed.keys() - self.keys)} missing",
-              flush=True)
+        print(
+            f"{count} files at a receiver that takes 2 s: {rate:.0f} puts/s, {waiting} events waited; delivered "
+            f"{await self.delivered():.0f} s after it was quick again, {len(self.closed.keys() - self.keys)} missing",
+            flush=True,
+        )
         self.forget()
 
     async def kills(self, count: int, kills: int) -> None:
@@ -122,9 +134,11 @@ class Run:
         await self.delivered()
         files, events = (now - then for now, then in zip(totals(), before, strict=True))
         missing, twice = len(self.closed.keys() - self.keys), sum(len(keys) > 1 for keys in self.keys.values())
-        print(f"{kills} kills, {rate:.0f} puts/s: {len(self.closed)} acknowledged, {files} published, {events} events, "
-              f"{missing} not delivered, {twice} with two keys, "
-              f"{sum(keys.total() - 1 for keys in self.keys.values())} repeated under their key")
+        print(
+            f"{kills} kills, {rate:.0f} puts/s: {len(self.closed)} acknowledged, {files} published, {events} events, "
+            f"{missing} not delivered, {twice} with two keys, "
+            f"{sum(keys.total() - 1 for keys in self.keys.values())} repeated under their key"
+        )
         assert files == events == len(self.keys) and not missing and not twice
 
 
@@ -133,8 +147,14 @@ async def measure(cluster: Cluster, uploads: int, kills: int) -> None:
     async with await asyncio.start_server(run.receive, "127.0.0.1", backlog=1000) as server:
         where = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         run.ask("POST", "apply", document={"options": {"rules.allowed_hosts": where, "login.rate_per_address": "999"}})
-        run.ask("POST", "rules", name="r", on=["upload"], parallel=32,
-                actions=[f"webhook url=http://{where}/ secret={os.urandom(16).hex()}"])
+        run.ask(
+            "POST",
+            "rules",
+            name="r",
+            on=["upload"],
+            parallel=32,
+            actions=[f"webhook url=http://{where}/ secret={os.urandom(16).hex()}"],
+        )
         await run.cost(max(100, uploads // 100))
         await run.burst(uploads // 10)
         await run.kills(uploads, kills)

@@ -61,11 +61,27 @@ from bench.tenants.site_servers import Subject, commit_index, recorded_since
 from tests.support.cluster.released import LATEST, VERSIONS
 
 PARTS, SUBJECTS = ["kinds", "mix", "slow", "rush"], ["checkout", "release", "sshd"]
-COSTS = ("cpu_ms", "of_key", "node_cpu_ms", "entries", "syncs", "written_kb", "audit_records", "audit_bytes",
-         "log_bytes", "p50_ms", "p99_ms", "client_ms", "failed")
-COLUMNS = {"kinds": COSTS, "mix": COSTS, "slow": ("per_member", "cpu_ms", "entries", "syncs"),
-           "rush": ("at_once", "retried", "denied", "unserved", "transfers_cut", "seconds", "p50_ms", "p99_ms",
-                    "cpu_ms")}
+COSTS = (
+    "cpu_ms",
+    "of_key",
+    "node_cpu_ms",
+    "entries",
+    "syncs",
+    "written_kb",
+    "audit_records",
+    "audit_bytes",
+    "log_bytes",
+    "p50_ms",
+    "p99_ms",
+    "client_ms",
+    "failed",
+)
+COLUMNS = {
+    "kinds": COSTS,
+    "mix": COSTS,
+    "slow": ("per_member", "cpu_ms", "entries", "syncs"),
+    "rush": ("at_once", "retried", "denied", "unserved", "transfers_cut", "seconds", "p50_ms", "p99_ms", "cpu_ms"),
+}
 IDLE_S, AFTERMATH_S = 3.0, 0.3
 REGULARS, MIX_ROUNDS = 3, 3
 Row = dict[str, Any]
@@ -104,11 +120,15 @@ class Meter:
     def row(self, name: str, visits: int) -> Row:
         """Returns the figures per visit."""
         latencies = sorted(1000 * (ended - began) for began, ended in self.outcomes.spans)
-        return {"name": name, "subject": self.subject.name, "visits": visits,
-                **{key: total / visits for key, total in self.totals.items()},
-                **{f"p{rank}_ms": latencies[math.ceil(len(latencies) * rank / 100) - 1]
-                   for rank in (50, 99) if latencies},
-                "failed": self.outcomes.errors.total(), "errors": dict(self.outcomes.errors.most_common(5))}
+        return {
+            "name": name,
+            "subject": self.subject.name,
+            "visits": visits,
+            **{key: total / visits for key, total in self.totals.items()},
+            **{f"p{rank}_ms": latencies[math.ceil(len(latencies) * rank / 100) - 1] for rank in (50, 99) if latencies},
+            "failed": self.outcomes.errors.total(),
+            "errors": dict(self.outcomes.errors.most_common(5)),
+        }
 
 
 class Comparison:
@@ -117,14 +137,24 @@ class Comparison:
     def __init__(self, subjects: list[Subject], options: argparse.Namespace) -> None:
         self._subjects, self._options, self._partners = subjects, options, subjects[0].site.partners
         # Starts the processes and loads the modules that each kind of visit needs.
-        self._warm_up([Visit(kind, partners_for(kind, self._partners)[0], next_node=node)
-                       for kind in MIX for node in range(options.nodes)])
+        self._warm_up(
+            [
+                Visit(kind, partners_for(kind, self._partners)[0], next_node=node)
+                for kind in MIX
+                for node in range(options.nodes)
+            ]
+        )
         time.sleep(IDLE_S)
         before = {subject.name: subject.counters() for subject in subjects}
         time.sleep(IDLE_S)
-        self.idle = {subject.name: {key: (value - before[subject.name][key]) / IDLE_S
-                                    for key, value in subject.counters().items() if "cpu" in key}
-                     for subject in subjects}
+        self.idle = {
+            subject.name: {
+                key: (value - before[subject.name][key]) / IDLE_S
+                for key, value in subject.counters().items()
+                if "cpu" in key
+            }
+            for subject in subjects
+        }
 
     def _warm_up(self, visits: list[Visit]) -> None:
         for subject in self._subjects:
@@ -146,8 +176,13 @@ class Comparison:
     def kinds(self) -> Iterator[Row]:
         """Measures each kind of visit."""
         with_password = partners_for(PASSWORD_POLL, self._partners)
-        self._warm_up([Visit(PASSWORD_POLL, partner, next_node=node)
-                       for node in range(4 * self._options.nodes) for partner in with_password[:REGULARS]])
+        self._warm_up(
+            [
+                Visit(PASSWORD_POLL, partner, next_node=node)
+                for node in range(4 * self._options.nodes)
+                for partner in with_password[:REGULARS]
+            ]
+        )
         cpu_ms: dict[tuple[str, Kind], float] = {}
         for name, visits in self._visits_by_kind(with_password[:REGULARS], iter(with_password[REGULARS:])):
             kind = visits[0].kind
@@ -166,20 +201,27 @@ class Comparison:
         """Measures the mix, in alternating rounds."""
         visits = list(itertools.islice(mix(self._partners), self._options.mix_visits))
         with_password = {visit.partner.name: visit.partner for visit in visits if visit.kind.credential == "password"}
-        self._warm_up([Visit(PASSWORD_POLL, partner) for partner in with_password.values()]
-                      + [Visit(PUT, partner) for partner in partners_for(PUT, self._partners)[-MIX[PUT]:]])
+        self._warm_up(
+            [Visit(PASSWORD_POLL, partner) for partner in with_password.values()]
+            + [Visit(PUT, partner) for partner in partners_for(PUT, self._partners)[-MIX[PUT] :]]
+        )
         meters, per_round = self._meters(), math.ceil(len(visits) / MIX_ROUNDS)
         for start in range(0, len(visits), per_round):
             for meter in meters:
-                meter.visit(visits[start:start + per_round], self._options.rate)
+                meter.visit(visits[start : start + per_round], self._options.rate)
         for meter in meters:
             yield meter.row("mix", len(visits))
 
     def slow(self) -> Iterator[Row]:
         """Measures slow uploads. They mostly wait, so all subjects get them at the same time."""
+
         async def upload(count: int) -> None:
-            await asyncio.gather(*(site_extremes.slow_uploads(subject.site, count, 1000 * self._options.slow_kb)
-                                   for subject in self._subjects))
+            await asyncio.gather(
+                *(
+                    site_extremes.slow_uploads(subject.site, count, 1000 * self._options.slow_kb)
+                    for subject in self._subjects
+                )
+            )
 
         for count in (1, 10):
             with ExitStack() as stack:
@@ -199,8 +241,14 @@ def _started(subject: str, partners: Sequence[Partner], options: argparse.Namesp
             server = site_servers.sshd(folder, partners)
         else:
             release = options.release if subject == "release" else ""
-            server = site_servers.raftmft(VERSIONS.get(release, release) or subject, folder, partners, release=release,
-                                          nodes=options.nodes, round_trip_s=options.round_trip_ms / 1000)
+            server = site_servers.raftmft(
+                VERSIONS.get(release, release) or subject,
+                folder,
+                partners,
+                release=release,
+                nodes=options.nodes,
+                round_trip_s=options.round_trip_ms / 1000,
+            )
         with server as running:
             yield running
 
@@ -222,8 +270,10 @@ def _printed(part: str, rows: Iterable[Row]) -> Iterator[Row]:
 
     line(f"--- {part}", "", COLUMNS[part])
     for exact in rows:
-        row = {key: round(value, 2 if value < 100 else None) if isinstance(value, float) else value
-               for key, value in exact.items()}
+        row = {
+            key: round(value, 2 if value < 100 else None) if isinstance(value, float) else value
+            for key, value in exact.items()
+        }
         line(row["name"], row["subject"], (row.get(key, "-") for key in COLUMNS[part]))
         for error, count in row["errors"].items():
             print(f"  {count} times {error}", file=sys.stderr)
@@ -249,8 +299,9 @@ def run(options: argparse.Namespace) -> None:
         raise SystemExit("--rate, --visits, --mix-visits, --slow-kb and --nodes must be positive")
     if options.partners < (needed := 2 * (REGULARS + 3 * options.visits) if "kinds" in options.only else 2):
         raise SystemExit(f"these parts and --visits need more accounts; give --partners {needed} or more")
-    subjects = [name for name in SUBJECTS
-                if name in options.subjects and (name != "sshd" or site_servers.can_run_sshd())]
+    subjects = [
+        name for name in SUBJECTS if name in options.subjects and (name != "sshd" or site_servers.can_run_sshd())
+    ]
     if set(subjects) != set(options.subjects):
         print("sshd is omitted: it must be installed, and needs root and mount namespaces", file=sys.stderr)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -266,5 +317,14 @@ def run(options: argparse.Namespace) -> None:
                     rows += _printed(part, measure())
     if "rush" in options.only:
         rows += _printed("rush", _rushes(subjects, partners, options))
-    print(json.dumps({"partners": options.partners, "nodes": options.nodes, "round_trip_ms": options.round_trip_ms,
-                      "idle_per_s": idle, "rows": rows}))
+    print(
+        json.dumps(
+            {
+                "partners": options.partners,
+                "nodes": options.nodes,
+                "round_trip_ms": options.round_trip_ms,
+                "idle_per_s": idle,
+                "rows": rows,
+            }
+        )
+    )

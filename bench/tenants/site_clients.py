@@ -42,11 +42,23 @@ class Login:
 async def _ssh(login: Login) -> AsyncIterator[asyncssh.SSHClientConnection]:
     try:
         async with asyncssh.connect(
-                HOST, login.port, local_addr=(login.source, 0), username=login.user, password=login.secret,
-                client_keys=None if login.secret else [login.key],
-                preferred_auth="password" if login.secret else "publickey", kex_algs=["curve25519-sha256"],
-                server_host_key_algs=["ssh-ed25519"], encryption_algs=["aes128-gcm@openssh.com"], compression_algs=None,
-                known_hosts=None, config=None, agent_path=None, gss_host=None, x509_trusted_certs=None) as connection:
+            HOST,
+            login.port,
+            local_addr=(login.source, 0),
+            username=login.user,
+            password=login.secret,
+            client_keys=None if login.secret else [login.key],
+            preferred_auth="password" if login.secret else "publickey",
+            kex_algs=["curve25519-sha256"],
+            server_host_key_algs=["ssh-ed25519"],
+            encryption_algs=["aes128-gcm@openssh.com"],
+            compression_algs=None,
+            known_hosts=None,
+            config=None,
+            agent_path=None,
+            gss_host=None,
+            x509_trusted_certs=None,
+        ) as connection:
             yield connection
     except asyncssh.PermissionDenied as error:
         raise Denied("permission denied") from error
@@ -96,8 +108,9 @@ async def sftp_get(login: Login, name: str, size: int) -> None:
 async def scp_put(login: Login, name: str, content: bytes) -> None:
     """Uploads under the final name, because scp cannot rename."""
     async with _ssh(login) as connection:
-        await connection.run("scp -t .", input=b"C0644 %d %s\n%s\0" % (len(content), name.encode(), content),
-                             encoding=None, check=True)
+        await connection.run(
+            "scp -t .", input=b"C0644 %d %s\n%s\0" % (len(content), name.encode(), content), encoding=None, check=True
+        )
 
 
 class _Ftp:
@@ -161,8 +174,11 @@ async def ftps_put(login: Login, name: str, content: bytes) -> None:
 async def _https(login: Login, request: str, content: bytes = b"") -> None:
     credentials = base64.b64encode(f"{login.user}:{login.secret}".encode()).decode()
     async with _tcp(login, login.port, login.tls) as (reader, writer):
-        writer.write(f"{request} HTTP/1.1\r\nHost: {HOST}:{login.port}\r\nAuthorization: Basic {credentials}\r\n"
-                     f"Connection: close\r\nContent-Length: {len(content)}\r\n\r\n".encode() + content)
+        writer.write(
+            f"{request} HTTP/1.1\r\nHost: {HOST}:{login.port}\r\nAuthorization: Basic {credentials}\r\n"
+            f"Connection: close\r\nContent-Length: {len(content)}\r\n\r\n".encode()
+            + content
+        )
         status = int((await reader.readuntil()).split()[1])
         if status >= 300:
             raise (Denied if status in (401, 403) else Failed)(f"HTTP status {status}")

@@ -60,8 +60,10 @@ async def _is_cut(file: asyncssh.SFTPClientFile, is_upload: bool, polls: asyncio
 async def rush(site: Site, outcomes: Outcomes) -> dict[str, float]:
     """Lets all partners poll at the same moment, beside uploads and downloads. Returns the counts of the results."""
     protocols = itertools.cycle(PASSWORD_PROTOCOLS)
-    visits = [Visit(Kind(next(protocols), "poll", "password") if partner.password_hash else KEY_POLL, partner)
-              for partner in site.partners]
+    visits = [
+        Visit(Kind(next(protocols), "poll", "password") if partner.password_hash else KEY_POLL, partner)
+        for partner in site.partners
+    ]
     async with AsyncExitStack() as sessions:
         transfers = []
         for number, sender in enumerate(_senders(site, TRANSFERS)):
@@ -75,12 +77,16 @@ async def rush(site: Site, outcomes: Outcomes) -> dict[str, float]:
         polls = asyncio.gather(*(_poll_with_one_retry(site, visit, outcomes) for visit in visits))
         cut = sum(await asyncio.gather(*(_is_cut(*transfer, polls, outcomes) for transfer in transfers)))
         results = Counter(await polls)
-        return {**{result: results[result] for result in ("at_once", "retried", "denied", "unserved")},
-                "transfers_cut": cut, "seconds": time.monotonic() - began}
+        return {
+            **{result: results[result] for result in ("at_once", "retried", "denied", "unserved")},
+            "transfers_cut": cut,
+            "seconds": time.monotonic() - began,
+        }
 
 
 async def slow_uploads(site: Site, count: int, size: int) -> None:
     """Uploads `count` files at once, each at SLOW_BYTES_PER_S. They begin at different times within a second."""
+
     async def upload(number: int, sender: Visit) -> None:
         await asyncio.sleep(number / count)
         async with sftp_session(site.login(sender)) as sftp, sftp.open(secrets.token_hex(6), "wb") as file:

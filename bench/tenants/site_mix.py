@@ -50,11 +50,18 @@ class Kind:
 KEY_POLL, PASSWORD_POLL = Kind("sftp", "poll", "key"), Kind("sftp", "poll", "password")
 PUT, GET = Kind("sftp", "put", "key"), Kind("sftp", "get", "key")
 MIX = {
-    KEY_POLL: 30, PASSWORD_POLL: 24, Kind("ftps", "poll", "password"): 8,
-    Kind("https", "poll", "key"): 4, Kind("https", "poll", "password"): 4,
-    PUT: 9, Kind("sftp", "put with a rule", "password"): 8, Kind("scp", "put", "key"): 1,
-    Kind("ftps", "put", "password"): 2, Kind("https", "put", "password"): 2,
-    GET: 8}
+    KEY_POLL: 30,
+    PASSWORD_POLL: 24,
+    Kind("ftps", "poll", "password"): 8,
+    Kind("https", "poll", "key"): 4,
+    Kind("https", "poll", "password"): 4,
+    PUT: 9,
+    Kind("sftp", "put with a rule", "password"): 8,
+    Kind("scp", "put", "key"): 1,
+    Kind("ftps", "put", "password"): 2,
+    Kind("https", "put", "password"): 2,
+    GET: 8,
+}
 """Percent of the visits. A get takes the file of an earlier PUT, so PUT must be the more frequent."""
 SIZES = {SMALL_BYTES: 30, 100_000: 15, 1_000_000: 4, 10_000_000: 1}
 """Of every 50 files."""
@@ -77,8 +84,12 @@ class Partner:
 
 @cache
 def _partner(number: int) -> Partner:
-    return Partner(number, f"127.{1 + number // 250}.{number % 250}.1", asyncssh.generate_private_key("ssh-ed25519"),
-                   hash_password(PASSWORD) if number % 2 else None)
+    return Partner(
+        number,
+        f"127.{1 + number // 250}.{number % 250}.1",
+        asyncssh.generate_private_key("ssh-ed25519"),
+        hash_password(PASSWORD) if number % 2 else None,
+    )
 
 
 def make_partners(count: int) -> list[Partner]:
@@ -136,8 +147,14 @@ class Site:
         """Returns the address and the credentials for a visit."""
         partner, ports = visit.partner, self.ports[self._protocol(visit)]
         api_key = self.api_keys.get(partner.name) if visit.kind.protocol == "https" else None
-        return Login(ports[(partner.number // 2 + visit.next_node) % len(ports)], partner.source, partner.name,
-                     PASSWORD if visit.kind.credential == "password" else api_key, partner.key, self.tls)
+        return Login(
+            ports[(partner.number // 2 + visit.next_node) % len(ports)],
+            partner.source,
+            partner.name,
+            PASSWORD if visit.kind.credential == "password" else api_key,
+            partner.key,
+            self.tls,
+        )
 
     async def visit(self, visit: Visit) -> None:
         """Raises one of ERRORS. A get is made by the owner of the oldest file; without a file, it is only a poll."""
@@ -164,6 +181,7 @@ class Site:
 
     def finish(self) -> None:
         """Waits for logouts and rules. Ends the pooled sessions of HTTPS, whose logouts would follow much later."""
+
         def is_finished() -> bool:
             sessions = self.admin("GET", "sessions")["sessions"]
             for session in sessions:
@@ -188,12 +206,18 @@ class _Webhook(BaseHTTPRequestHandler):
 @contextmanager
 def configured(cluster: Cluster, partners: Sequence[Partner]) -> Iterator[Site]:
     """Gives a running cluster the accounts, trash policies and the rule, and runs the webhook's receiver."""
-    ports = {protocol: [int(node[key].rpartition(":")[2]) for node in cluster.about["nodes"]]
-             for protocol, key in {"sftp": "sftp", "scp": "sftp", "ftps": "ftp", "https": "https"}.items()}
+    ports = {
+        protocol: [int(node[key].rpartition(":")[2]) for node in cluster.about["nodes"]]
+        for protocol, key in {"sftp": "sftp", "scp": "sftp", "ftps": "ftp", "https": "https"}.items()
+    }
     site = Site(partners, ports, cluster, ssl.create_default_context(cafile=cluster.ca))
     with ThreadingHTTPServer((HOST, 0), _Webhook) as receiver:
-        site.admin("POST", "apply", document=_document(partners, f"{HOST}:{receiver.server_port}"),
-                   secrets={f"env:{one.name}": one.password_hash for one in partners if one.password_hash})
+        site.admin(
+            "POST",
+            "apply",
+            document=_document(partners, f"{HOST}:{receiver.server_port}"),
+            secrets={f"env:{one.name}": one.password_hash for one in partners if one.password_hash},
+        )
         for partner in partners_for(Kind("https", "poll", "key"), partners):
             site.api_keys[partner.name] = site.admin("POST", f"users/{partner.name}/api-keys", name="poll")["key"]
         cluster.settle()
@@ -208,11 +232,21 @@ def _document(partners: Sequence[Partner], receiver: str) -> dict[str, Any]:
     return {
         "options": {"rules.allowed_hosts": receiver, "login.protocols": "all"},
         "folders": {"orders": {}},
-        "users": {one.name: {"password_hash": {"env": one.name}} if one.password_hash
-                  else {"keys": [one.key.export_public_key().decode().strip()]} for one in partners},
+        "users": {
+            one.name: {"password_hash": {"env": one.name}}
+            if one.password_hash
+            else {"keys": [one.key.export_public_key().decode().strip()]}
+            for one in partners
+        },
         "retention": {f"/{one.name}": {"trash_s": "14d"} for one in partners_for(GET, partners)},
-        "rules": {"orders": {"on": ["upload"], "names": "*.edi",
-                             "actions": ["move to=/:orders/", f"webhook url=http://{receiver}/"]}}}
+        "rules": {
+            "orders": {
+                "on": ["upload"],
+                "names": "*.edi",
+                "actions": ["move to=/:orders/", f"webhook url=http://{receiver}/"],
+            }
+        },
+    }
 
 
 @dataclass

@@ -58,9 +58,11 @@ class Subject:
     def counters(self) -> dict[str, float]:
         """Returns sums over all members. Reading them costs the server nothing."""
         processes = [pid for main in self.pids for pid in family(main)]
-        found = {"cpu_ms": sum(cpu_ms(pid) + reaped_cpu_ms(pid) for pid in processes),
-                 "written_kb": sum(map(written_bytes, processes)) / 1000,
-                 "log_bytes": sum(log.stat().st_size for log in self.logs)}
+        found = {
+            "cpu_ms": sum(cpu_ms(pid) + reaped_cpu_ms(pid) for pid in processes),
+            "written_kb": sum(map(written_bytes, processes)) / 1000,
+            "log_bytes": sum(log.stat().st_size for log in self.logs),
+        }
         if self.site.cluster:
             found["node_cpu_ms"] = sum(map(cpu_ms, self.pids))
         if self.sync_counter:
@@ -88,15 +90,26 @@ def _counting_syncs(folder: Path) -> Iterator[Path | None]:
         yield None
         return
     (counter := folder / "syncs").write_bytes(bytes(8))
-    subprocess.run(["cc", "-shared", "-fPIC", f'-DCOUNTER="{counter}"', "-o", folder / "syncs.so",
-                    CHECKOUT / "bench/common/sync_counter.c"], check=True)
+    subprocess.run(
+        [
+            "cc",
+            "-shared",
+            "-fPIC",
+            f'-DCOUNTER="{counter}"',
+            "-o",
+            folder / "syncs.so",
+            CHECKOUT / "bench/common/sync_counter.c",
+        ],
+        check=True,
+    )
     with patch.dict(os.environ, LD_PRELOAD=str(folder / "syncs.so")):
         yield counter
 
 
 @contextmanager
-def raftmft(name: str, folder: Path, partners: Sequence[Partner], *, nodes: int, release: str,
-            round_trip_s: float) -> Iterator[Subject]:
+def raftmft(
+    name: str, folder: Path, partners: Sequence[Partner], *, nodes: int, release: str, round_trip_s: float
+) -> Iterator[Subject]:
     """Runs a cluster of this checkout, or of the commit `release`."""
     with ExitStack() as stack:
         with _counting_syncs(folder) as counter:
@@ -139,10 +152,13 @@ def sshd(folder: Path, partners: Sequence[Partner]) -> Iterator[Subject]:
         port = probe.getsockname()[1]
     (folder / "config").write_text(
         f"ListenAddress {HOST}:{port}\nHostKey /mnt/host\nAuthorizedKeysFile /mnt/%u.pub\nStrictModes no\nUsePAM no\n"
-        "PidFile none\nDisableForwarding yes\nSubsystem sftp internal-sftp\n")
+        "PidFile none\nDisableForwarding yes\nSubsystem sftp internal-sftp\n"
+    )
     log = folder / "log"
-    with (log.open("ab") as output,
-          subprocess.Popen([*UNSHARE, "sh", "-ec", START_SSHD, "-", folder], stderr=output) as daemon):
+    with (
+        log.open("ab") as output,
+        subprocess.Popen([*UNSHARE, "sh", "-ec", START_SSHD, "-", folder], stderr=output) as daemon,
+    ):
         try:
             wait_for("sshd", lambda: "listening" in log.read_text() or daemon.poll() is not None)
             if daemon.poll() is not None:

@@ -34,8 +34,20 @@ def passwd(folder: Path, keys: dict[str, str]) -> str:
 
 def sftpgo(folder: Path, keys: dict[str, str]) -> str:
     """Returns an SFTPGo dump, with permissions that turn each home into a shared folder."""
-    return json.dumps({"users": [{"username": name, "status": 1, "password": DUMMY_HASH, "public_keys": [key],
-                                  "permissions": {"/": ["list"], "/in": ["*"]}} for name, key in keys.items()]})
+    return json.dumps(
+        {
+            "users": [
+                {
+                    "username": name,
+                    "status": 1,
+                    "password": DUMMY_HASH,
+                    "public_keys": [key],
+                    "permissions": {"/": ["list"], "/in": ["*"]},
+                }
+                for name, key in keys.items()
+            ]
+        }
+    )
 
 
 def csv(folder: Path, keys: dict[str, str]) -> str:
@@ -46,8 +58,9 @@ def csv(folder: Path, keys: dict[str, str]) -> str:
 def timed(file: Path, data_dir: Path | None, users: int) -> tuple[float, float]:
     """Returns the wall-clock seconds and CPU seconds of one import."""
     began, cpu_s = time.monotonic(), sum(os.times()[2:4])
-    result = subprocess.check_output(python_command("-m", "raftmft", "user", "import", str(file), "--data-dir",
-                                                  str(data_dir), "-o", "json"))
+    result = subprocess.check_output(
+        python_command("-m", "raftmft", "user", "import", str(file), "--data-dir", str(data_dir), "-o", "json")
+    )
     assert len(json.loads(result)["added"]) == users
     return time.monotonic() - began, sum(os.times()[2:4]) - cpu_s
 
@@ -66,8 +79,9 @@ def run(options: argparse.Namespace) -> None:
         for kind in (passwd, sftpgo, csv):
             times = []
             for turn in range(options.rounds):
-                keys = {f"{kind.__name__}-{turn}-{number}": make_ssh_key()[1].strip()
-                        for number in range(options.users)}
+                keys = {
+                    f"{kind.__name__}-{turn}-{number}": make_ssh_key()[1].strip() for number in range(options.users)
+                }
                 file.write_text(kind(file.parent, keys))
                 times.append(timed(file, target.client.data_dir, options.users))
             clock_s, cpu_s = (round(statistics.median(column), 2) for column in zip(*times, strict=True))

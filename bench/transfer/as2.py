@@ -88,8 +88,12 @@ def write_message(file: Path, message: Path, receiver: Cluster, signing: str) ->
     """Writes the body of a message from a new partner, and returns curl's options for its headers."""
     signer, recipient = key_pair("sender"), x509.load_pem_x509_certificate(our_certificate(receiver).encode())
     add_partner(receiver, "CURL", signer.certificate.public_bytes(Encoding.PEM))
-    writer = MessageWriter(MessageHeaders("CURL", "RECEIVER", "<1@example.com>", MdnRequest(signed=True)), message.name,
-                           "application/octet-stream", Protection(signer, signing, recipient, "aes256-cbc"))
+    writer = MessageWriter(
+        MessageHeaders("CURL", "RECEIVER", "<1@example.com>", MdnRequest(signed=True)),
+        message.name,
+        "application/octet-stream",
+        Protection(signer, signing, recipient, "aes256-cbc"),
+    )
     with open(file, "rb") as source, open(message, "wb") as target:
         while piece := source.read(MIB):
             writer.measure(piece)
@@ -103,8 +107,19 @@ def write_message(file: Path, message: Path, receiver: Cluster, signing: str) ->
 
 def add_partner(cluster: Cluster, as2_id: str, certificate: bytes) -> None:
     """Adds a partner whose name is its ID in lower case."""
-    cluster.run("as2", "partner", "add", as2_id.lower(), "--id", as2_id, "--user", "demo", "--certificate-file", "-",
-                input=certificate)
+    cluster.run(
+        "as2",
+        "partner",
+        "add",
+        as2_id.lower(),
+        "--id",
+        as2_id,
+        "--user",
+        "demo",
+        "--certificate-file",
+        "-",
+        input=certificate,
+    )
 
 
 def connect(sender: Cluster, receiver: Cluster, signing: str) -> None:
@@ -113,8 +128,18 @@ def connect(sender: Cluster, receiver: Cluster, signing: str) -> None:
     add_partner(sender, "RECEIVER", receiver_certificate.encode())
     add_partner(receiver, "SENDER", sender_certificate.encode())
     sender.run("config", "set", "rules.allowed_hosts", "127.0.0.1")
-    sender.run("connection", "add", "other", as2_url(receiver), "--as2-partner", "receiver", "--ca-file", receiver.ca,
-               "--as2-signing", signing)
+    sender.run(
+        "connection",
+        "add",
+        "other",
+        as2_url(receiver),
+        "--as2-partner",
+        "receiver",
+        "--ca-file",
+        receiver.ca,
+        "--as2-signing",
+        signing,
+    )
     sender.run("connection", "pause", "other")
     sender.run("rule", "add", "send", "--on", "upload", "--do", "push connection=other")
 
@@ -137,9 +162,11 @@ def one_round(folder: Path, options: argparse.Namespace) -> dict[str, Cost]:
         connect(sender, receiver, options.signing)
         first, second = web_of(sender), web_of(receiver)
         post = [*write_message(file, message, receiver, options.signing), "--request", "POST", as2_url(receiver)]
-        costs = {UPLOAD: cost_of(sender, size, lambda: first.curl("--upload-file", str(file), f"{first.url}/files/")),
-                 RECEIVING: cost_of(receiver, size, lambda: second.curl("--upload-file", str(message), *post)),
-                 SENDING: cost_of(sender, size, lambda: deliver(sender))}
+        costs = {
+            UPLOAD: cost_of(sender, size, lambda: first.curl("--upload-file", str(file), f"{first.url}/files/")),
+            RECEIVING: cost_of(receiver, size, lambda: second.curl("--upload-file", str(message), *post)),
+            SENDING: cost_of(sender, size, lambda: deliver(sender)),
+        }
         for name in (file.name, message.name):
             second.curl("--output", str(back), f"{second.url}/files/{name}")
             if not filecmp.cmp(file, back, shallow=False):
@@ -172,11 +199,22 @@ def run(options: argparse.Namespace) -> None:
         with tempfile.TemporaryDirectory(dir=options.dir) as name:
             rounds.append(one_round(Path(name), options))
     cpu_s = {subject: statistics.median(costs[subject].cpu_s_per_gb for costs in rounds) for subject in rounds[0]}
-    rows = [{"subject": subject, "cpu_s_per_gb": round(used_s, 2), "ratio": round(used_s / cpu_s[UPLOAD], 2),
-             "additional_mib": round(max(costs[subject].additional_mib for costs in rounds))}
-            for subject, used_s in cpu_s.items()]
+    rows = [
+        {
+            "subject": subject,
+            "cpu_s_per_gb": round(used_s, 2),
+            "ratio": round(used_s / cpu_s[UPLOAD], 2),
+            "additional_mib": round(max(costs[subject].additional_mib for costs in rounds)),
+        }
+        for subject, used_s in cpu_s.items()
+    ]
     for row in rows:
-        print("{subject:15} {cpu_s_per_gb:6.2f} CPU s/GB {ratio:5.2f} x {additional_mib:4} MiB".format(**row),
-              file=sys.stderr)
-    print(json.dumps({"nodes": options.nodes, "rows": rows,
-                      "digest_s_per_gb": round(digest_s_per_gb(options.signing), 2)}))
+        print(
+            "{subject:15} {cpu_s_per_gb:6.2f} CPU s/GB {ratio:5.2f} x {additional_mib:4} MiB".format(**row),
+            file=sys.stderr,
+        )
+    print(
+        json.dumps(
+            {"nodes": options.nodes, "rows": rows, "digest_s_per_gb": round(digest_s_per_gb(options.signing), 2)}
+        )
+    )

@@ -26,9 +26,17 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 CLIENTS, USERS = 6, ("anna", "bert")
 WARM_S, SAMPLE_S, WINDOW_SAMPLES, PARTITION_S = 2.0, 0.1, 20, 10
-CASES = (("user", "steady"), ("group", "steady"), ("cluster", "steady"), ("user", "scp -O"), ("user", "short sessions"),
-         ("group", "leader hands over"), ("cluster", "leader killed"), ("user", "follower cut off"),
-         ("group", "leader cut off"))
+CASES = (
+    ("user", "steady"),
+    ("group", "steady"),
+    ("cluster", "steady"),
+    ("user", "scp -O"),
+    ("user", "short sessions"),
+    ("group", "leader hands over"),
+    ("cluster", "leader killed"),
+    ("user", "follower cut off"),
+    ("group", "leader cut off"),
+)
 
 
 class Transfer:
@@ -44,8 +52,12 @@ class Transfer:
             ends.reverse()
         # Few, small requests keep an upload's read position close to what has been acknowledged.
         protocol = ["-O"] if is_scp else ["-X", "nrequests=8", "-X", "buffer=32768"]
-        self.process = subprocess.Popen(["scp", "-q", "-F", str(cluster.folder / "ssh_config"), *protocol, *ends],
-                                        stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+        self.process = subprocess.Popen(
+            ["scp", "-q", "-F", str(cluster.folder / "ssh_config"), *protocol, *ends],
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
 
     def moved(self) -> int:
         """Returns the bytes transferred so far."""
@@ -84,9 +96,11 @@ def disturb(cluster: Cluster, case: str, after_s: float) -> None:
         def is_begun() -> bool:
             with suppress(Conflict):  # refused while a member is still fetching chunks
                 Client(cluster.node(name)["data_dir"], None).call(
-                    "POST", f"/api/v1/members/{name}/fault", {"kind": "partition", "seconds": PARTITION_S})
+                    "POST", f"/api/v1/members/{name}/fault", {"kind": "partition", "seconds": PARTITION_S}
+                )
                 return True
             return False
+
         wait_for("the partition", is_begun, after_s)
         time.sleep(PARTITION_S + 1)
     assert not case.startswith("leader") or cluster.leader() != leader
@@ -127,17 +141,30 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
         return round(100 * (last[1] - first[1]) / (last[0] - first[0]) / rate, 1)
 
     mean, windows = percent(samples[0], samples[-1]), list(map(percent, samples, samples[WINDOW_SAMPLES:]))
-    return {"limit": scope, "case": case, "way": way, "nodes": len(nodes), "mean": mean,
-            "least": min(windows, default=mean), "most": max(windows, default=mean)}
+    return {
+        "limit": scope,
+        "case": case,
+        "way": way,
+        "nodes": len(nodes),
+        "mean": mean,
+        "least": min(windows, default=mean),
+        "most": max(windows, default=mean),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--rate", type=int, default=6_000_000, help="the limit in bytes per second")
     parser.add_argument("--seconds", type=float, default=30, help="duration of each measurement")
-    parser.add_argument("--only", nargs="+", default=[""], metavar="WORD",
-                        help='run only rows that contain one of these, such as "user steady upload"')
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        default=[""],
+        metavar="WORD",
+        help='run only rows that contain one of these, such as "user steady upload"',
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -158,8 +185,12 @@ def run(options: argparse.Namespace) -> None:
                 for way in ("upload", "download"):
                     if any(word in f"{scope} {case} {way}" for word in options.only):
                         rows.append(measure(cluster, scope, case, way, options.rate, options.seconds))
-                        print("{limit:8}{case:18}{way:9}{mean:6} % ({least} to {most}) on {nodes} nodes".format(
-                            **rows[-1]), file=sys.stderr)
+                        print(
+                            "{limit:8}{case:18}{way:9}{mean:6} % ({least} to {most}) on {nodes} nodes".format(
+                                **rows[-1]
+                            ),
+                            file=sys.stderr,
+                        )
         finally:
             cluster.stop()
     print(json.dumps({"rate": options.rate, "rows": rows}))

@@ -42,11 +42,15 @@ async def measure(gib: int, every: int) -> dict[str, Any]:
     for_checkpoints = stored
     published = await table.manifest(chunks * CHUNK_SIZE, b"", store_index)
     data = chunks * CHUNK_SIZE
-    return {"gib": gib, "checkpoint_index_mib": round(for_checkpoints / MIB, 1),
-            "percent": round(100 * for_checkpoints / data, 3),
-            "most_ids_bytes": most, "published_ids_bytes": len(published.ids),
-            "cpu_s": round(time.process_time() - began, 2),
-            "peak_mib": round(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024, 1)}
+    return {
+        "gib": gib,
+        "checkpoint_index_mib": round(for_checkpoints / MIB, 1),
+        "percent": round(100 * for_checkpoints / data, 3),
+        "most_ids_bytes": most,
+        "published_ids_bytes": len(published.ids),
+        "cpu_s": round(time.process_time() - began, 2),
+        "peak_mib": round(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024, 1),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -56,10 +60,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     rows = [asyncio.run(measure(gib, options.every)) for gib in sorted(options.gib)]
-    print(f"{'GiB':>6}{'index MiB':>11}{'%':>8}{'ids, most':>11}{'published':>11}{'CPU s':>8}"
-          f"{'peak MiB':>10}", file=sys.stderr)
+    print(
+        f"{'GiB':>6}{'index MiB':>11}{'%':>8}{'ids, most':>11}{'published':>11}{'CPU s':>8}{'peak MiB':>10}",
+        file=sys.stderr,
+    )
     for row in rows:
-        print(f"{row['gib']:>6}{row['checkpoint_index_mib']:>11}{row['percent']:>8}"
-              f"{row['most_ids_bytes']:>11}{row['published_ids_bytes']:>11}{row['cpu_s']:>8}{row['peak_mib']:>10}",
-              file=sys.stderr)
+        print(
+            f"{row['gib']:>6}{row['checkpoint_index_mib']:>11}{row['percent']:>8}"
+            f"{row['most_ids_bytes']:>11}{row['published_ids_bytes']:>11}{row['cpu_s']:>8}{row['peak_mib']:>10}",
+            file=sys.stderr,
+        )
     print(json.dumps({"every": options.every, "rows": rows}))

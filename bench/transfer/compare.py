@@ -78,25 +78,42 @@ class Table:
 
 
 TABLES = [
-    Table("3 nodes", "gluster", [
-        Row("idle", workloads.idle),
-        Row("4 KiB x1", partial(small_files, count=1), is_headline=True),
-        Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
-        Row("journaled x8", partial(small_files, count=8, ways=["get"]), is_headline=True,
-            settings=[("reads.mode", "leased"), ("audit.opens", "journaled")]),
-        Row("relaxed x8", partial(small_files, count=8, ways=["get"]),
-            settings=[("reads.mode", "leased"), ("audit.opens", "relaxed")]),
-        Row("large x1", partial(large_files, count=1), is_headline=True),
-        Row("large x8", partial(large_files, count=8), is_headline=True),
-        Row("direct x1", partial(large_files, count=1), settings=DIRECT),
-        Row("direct x8", partial(large_files, count=8), settings=DIRECT)]),
-    Table("1 node", "sshd", [
-        Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
-        Row("ls", workloads.listing),
-        Row("first 4 KiB", workloads.first_bytes),
-        Row("large x1", partial(large_files, count=1), is_headline=True),
-        Row("GCM x1", partial(large_files, count=1, cipher=GCM), is_headline=True),
-        Row("GCM x8", partial(large_files, count=8, cipher=GCM))]),
+    Table(
+        "3 nodes",
+        "gluster",
+        [
+            Row("idle", workloads.idle),
+            Row("4 KiB x1", partial(small_files, count=1), is_headline=True),
+            Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
+            Row(
+                "journaled x8",
+                partial(small_files, count=8, ways=["get"]),
+                is_headline=True,
+                settings=[("reads.mode", "leased"), ("audit.opens", "journaled")],
+            ),
+            Row(
+                "relaxed x8",
+                partial(small_files, count=8, ways=["get"]),
+                settings=[("reads.mode", "leased"), ("audit.opens", "relaxed")],
+            ),
+            Row("large x1", partial(large_files, count=1), is_headline=True),
+            Row("large x8", partial(large_files, count=8), is_headline=True),
+            Row("direct x1", partial(large_files, count=1), settings=DIRECT),
+            Row("direct x8", partial(large_files, count=8), settings=DIRECT),
+        ],
+    ),
+    Table(
+        "1 node",
+        "sshd",
+        [
+            Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
+            Row("ls", workloads.listing),
+            Row("first 4 KiB", workloads.first_bytes),
+            Row("large x1", partial(large_files, count=1), is_headline=True),
+            Row("GCM x1", partial(large_files, count=1, cipher=GCM), is_headline=True),
+            Row("GCM x8", partial(large_files, count=8, cipher=GCM)),
+        ],
+    ),
     Table("3 nodes", "sshd", [Row("lftp mirror", workloads.mirror)]),
     Table("3 members", "floor", [Row("one at a time", workloads.commits)], has_release=False),
 ]
@@ -129,6 +146,7 @@ def started(name: str, folder: Path, release: str = "") -> AbstractContextManage
 @contextmanager
 def configured(server: Server, settings: Sequence[tuple[str, str]]) -> Iterator[None]:
     """Sets cluster options for the duration of the block."""
+
     def apply(values: Sequence[tuple[str, str]]) -> None:
         for key, value in values:
             cluster.run("config", "set", key, value)
@@ -156,8 +174,12 @@ def measure(row: Row, subjects: dict[str, Any], rounds: int, scale: float) -> It
         for number in range(rounds):
             first = number % len(sides)
             for side in sides[first:] + sides[:first]:
-                others = [pid for other, subject in subjects.items() if other != side and isinstance(subject, Server)
-                          for pid in subject.pids]
+                others = [
+                    pid
+                    for other, subject in subjects.items()
+                    if other != side and isinstance(subject, Server)
+                    for pid in subject.pids
+                ]
                 others_s, began = cpu_s(others), time.perf_counter()
                 seen[side].append(one_round[side]())
                 waiting.append((cpu_s(others) - others_s) / (time.perf_counter() - began))
@@ -198,8 +220,12 @@ def require(program: str, package: str) -> None:
         raise SystemExit(f"{program} is missing: install {package}, or select other rows with --only")
     print(f"installing: {package}", file=sys.stderr)
     for arguments in (["update"], ["install", "-y", "--no-install-recommends", package]):
-        subprocess.run(["apt-get", "-qq", *arguments], env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
-                       stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(
+            ["apt-get", "-qq", *arguments],
+            env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
+            stdout=subprocess.DEVNULL,
+            check=True,
+        )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -207,13 +233,27 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dir", type=Path, help="directory for the data, on a real disk with 30 GB free")
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
     parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about eight minutes")
-    parser.add_argument("--only", nargs="+", default=[""], metavar="WORDS",
-                        help='run only rows that contain one of these, such as "sshd: ls"')
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        default=[""],
+        metavar="WORDS",
+        help='run only rows that contain one of these, such as "sshd: ls"',
+    )
     parser.add_argument("--scale", type=float, default=1.0, help="multiplier for the number and size of files")
-    parser.add_argument("--release", default=LATEST, metavar="COMMIT",
-                        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})')
-    parser.add_argument("--log", type=Path, default=Path(os.devnull), metavar="FILE",
-                        help="append each result to this file as a line of JSON, as soon as it is complete")
+    parser.add_argument(
+        "--release",
+        default=LATEST,
+        metavar="COMMIT",
+        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})',
+    )
+    parser.add_argument(
+        "--log",
+        type=Path,
+        default=Path(os.devnull),
+        metavar="FILE",
+        help="append each result to this file as a line of JSON, as soon as it is complete",
+    )
 
 
 def run_table(table: Table, rows: list[Row], options: argparse.Namespace) -> Iterator[dict[str, Any]]:

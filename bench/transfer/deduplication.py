@@ -60,8 +60,9 @@ def written(cluster: Cluster) -> int:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--mb", type=int, default=256, help="size of each file in MiB")
     parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -91,10 +92,15 @@ def measure(folder: Path, size_mb: int, rounds: int) -> list[dict[str, object]]:
                 if kind == "new":
                     wait_for("three copies", lambda least=before + 3 * len(new): written(cluster) >= least)
                 time.sleep(SETTLE_S)
-                found.setdefault(kind, []).append(
-                    (took, cpu_s(cluster) - cpu, (written(cluster) - before) / MIB))
+                found.setdefault(kind, []).append((took, cpu_s(cluster) - cpu, (written(cluster) - before) / MIB))
     finally:
         cluster.stop()
-    return [{"kind": kind, "seconds": round(statistics.median(row[0] for row in rows), 2),
-             "cpu_s": round(statistics.median(row[1] for row in rows), 2),
-             "written_mb": round(statistics.median(row[2] for row in rows), 1)} for kind, rows in found.items()]
+    return [
+        {
+            "kind": kind,
+            "seconds": round(statistics.median(row[0] for row in rows), 2),
+            "cpu_s": round(statistics.median(row[1] for row in rows), 2),
+            "written_mb": round(statistics.median(row[2] for row in rows), 1),
+        }
+        for kind, rows in found.items()
+    ]

@@ -23,8 +23,9 @@ MIB = 1 << 20
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
     parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
     parser.add_argument("--mib", type=int, default=192, help="size of the file")
     parser.add_argument("--rounds", type=int, default=6, help="number of rounds")
@@ -52,8 +53,13 @@ def run(options: argparse.Namespace) -> None:
                     cluster.sftp(cluster.names[0], "rm file\n")
         finally:
             cluster.stop()
-    rows = {key: {"mb_s": round(statistics.median(speed for speed, _ in runs)),
-                  "cpu_s_per_gb": round(statistics.median(cpu for _, cpu in runs), 1)} for key, runs in found.items()}
+    rows = {
+        key: {
+            "mb_s": round(statistics.median(speed for speed, _ in runs)),
+            "cpu_s_per_gb": round(statistics.median(cpu for _, cpu in runs), 1),
+        }
+        for key, runs in found.items()
+    }
     for key, row in rows.items():
         print(key, row, file=sys.stderr)
     print(json.dumps(rows))

@@ -45,10 +45,18 @@ CALL_COUNTER = Path(servers.__file__).with_name("call_counter")
 SIZE, WARM_UP_FILES, IDLE_S = 4096, 16, 2.0
 DEFERRED_S = {"put": 2.5, "get": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
-COLUMNS = {"calls": "calls", "c_calls": "C calls", "all_calls": "all calls", "messages": "messages", "sleeps": "sleeps",
-           "cpu_ms": "CPU ms"}
-_COUNTED = {"barriers": r"raftmft/node/(?:runtime/)?epoch\.py:\d+ Epoch\.read_then",
-            "requests": r"raftmft/wire/link\.py:\d+ request"}
+COLUMNS = {
+    "calls": "calls",
+    "c_calls": "C calls",
+    "all_calls": "all calls",
+    "messages": "messages",
+    "sleeps": "sleeps",
+    "cpu_ms": "CPU ms",
+}
+_COUNTED = {
+    "barriers": r"raftmft/node/(?:runtime/)?epoch\.py:\d+ Epoch\.read_then",
+    "requests": r"raftmft/wire/link\.py:\d+ request",
+}
 _SOCKET_SEND = re.compile(r"<method 'send\w*' of '_socket\.socket' objects>")
 _PATH_PREFIX = re.compile(r"^/.*/(site-packages/|python3\.\d+/|(?=raftmft/))")
 
@@ -80,8 +88,11 @@ def processes_of(cluster: Cluster) -> list[Process]:
 
 def kernel_counts(running: list[Process]) -> Counts:
     """Returns the sleeps and the CPU time so far."""
-    return {(process.name, column, ""): read(process.pid) for process in running
-            for column, read in (("sleeps", processes.sleeps), ("cpu_ms", processes.cpu_ms))}
+    return {
+        (process.name, column, ""): read(process.pid)
+        for process in running
+        for column, read in (("sleeps", processes.sleeps), ("cpu_ms", processes.cpu_ms))
+    }
 
 
 def call_counts(running: list[Process], reports: Path) -> Counts:
@@ -127,8 +138,9 @@ class Transfers:
         """Creates about this many local files, and returns their number."""
         self._sets += 1
         each = max(1, files // len(self._opened))
-        self._names = [[f"{self._sets}-{session}-{number}" for number in range(each)]
-                       for session in range(len(self._opened))]
+        self._names = [
+            [f"{self._sets}-{session}-{number}" for number in range(each)] for session in range(len(self._opened))
+        ]
         for name in sum(self._names, []):
             write_new(self._local / name, SIZE)
         return each * len(self._opened)
@@ -140,13 +152,16 @@ class Transfers:
 
     def verify(self) -> None:
         """Exits unless every download equals its upload."""
-        if not all(filecmp.cmp(self._local / name, self._local / f"{name}.back", shallow=False)
-                   for name in sum(self._names, [])):
+        if not all(
+            filecmp.cmp(self._local / name, self._local / f"{name}.back", shallow=False)
+            for name in sum(self._names, [])
+        ):
             raise SystemExit("a downloaded file differs from the uploaded one")
 
 
 def one_pass(cluster: Cluster, transfers: Transfers, files: int, read: Callable[[], Counts]) -> dict[str, Counts]:
     """Returns the counts per file of "put" and "get", and the counts per second of "idle"."""
+
     def commit_index() -> int:
         return int(cluster.status(leader)["commit_index"])
 
@@ -164,8 +179,17 @@ def one_pass(cluster: Cluster, transfers: Transfers, files: int, read: Callable[
 
 def sums(counts: Counts, process: str | None = None) -> dict[str, float]:
     """Returns the sum of each column, for one process or for all."""
-    return {column: round(sum(count for (name, its_column, _), count in counts.items()
-                              if its_column == column and process in (None, name)), 2) for column in COLUMNS}
+    return {
+        column: round(
+            sum(
+                count
+                for (name, its_column, _), count in counts.items()
+                if its_column == column and process in (None, name)
+            ),
+            2,
+        )
+        for column in COLUMNS
+    }
 
 
 def print_table(title: str, rows: dict[str, dict[str, float]]) -> None:
@@ -196,19 +220,32 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
     parser.add_argument("--sessions", type=int, default=1, help="number of concurrent sessions")
     parser.add_argument("--files", type=int, default=200, help="number of files in each pass")
-    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", dest="settings",
-                        help="set a cluster option; may be repeated")
+    parser.add_argument(
+        "--set",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        dest="settings",
+        help="set a cluster option; may be repeated",
+    )
     parser.add_argument("--fsync", action="store_true", help="upload with `put -f`")
     parser.add_argument("--release", default="", metavar="COMMIT", help="measure this commit instead of the checkout")
-    parser.add_argument("--profile", type=int, default=0, metavar="N",
-                        help="print the N modules and functions with the most calls, for each kind of process")
+    parser.add_argument(
+        "--profile",
+        type=int,
+        default=0,
+        metavar="N",
+        help="print the N modules and functions with the most calls, for each kind of process",
+    )
 
 
 def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dict[str, Any]:
     """Runs both passes, prints the tables and returns the result document."""
     server = servers.server_of(cluster)
-    with (tempfile.TemporaryDirectory(dir="/dev/shm") as local,
-          sessions(server, options.sessions, Path(local)) as opened):
+    with (
+        tempfile.TemporaryDirectory(dir="/dev/shm") as local,
+        sessions(server, options.sessions, Path(local)) as opened,
+    ):
         transfers = Transfers(opened, Path(local), "put -f" if options.fsync else "put")
         transfers.prepare(WARM_UP_FILES)
         for way in DEFERRED_S:
@@ -222,11 +259,15 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
     for way in DEFERRED_S:
         counts = profiled[way] | timed[way]
         each, entries = {process.name: sums(counts, process.name) for process in running}, counts["", "entries", ""]
-        waits = {name: round(sum(count for key, count in counts.items() if re.fullmatch(function, key[2])), 2)
-                 for name, function in _COUNTED.items()}
-        print_table(f"per {way}: {entries:.2f} Raft entries, {waits['barriers']:z.2f} barriers, "
-                    f"{waits['requests']:z.2f} requests, {relayed_sessions} of {options.sessions} sessions relayed",
-                    {**each, "total": sums(counts), "idle, per second": sums(profiled["idle"] | timed["idle"])})
+        waits = {
+            name: round(sum(count for key, count in counts.items() if re.fullmatch(function, key[2])), 2)
+            for name, function in _COUNTED.items()
+        }
+        print_table(
+            f"per {way}: {entries:.2f} Raft entries, {waits['barriers']:z.2f} barriers, "
+            f"{waits['requests']:z.2f} requests, {relayed_sessions} of {options.sessions} sessions relayed",
+            {**each, "total": sums(counts), "idle, per second": sums(profiled["idle"] | timed["idle"])},
+        )
         if options.profile:
             print_profile(counts, running, options.profile)
         rows.append({"way": way, "entries": entries, **waits, **sums(counts), "processes": each})
@@ -236,7 +277,14 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
 def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         (reports := Path(folder, "calls").absolute()).mkdir()
-        with (patch.dict(os.environ, BENCH_CALLS_DIR=str(reports)),
-              servers.dev_cluster(reports.with_name("cluster"), options.nodes, release=options.release,
-                                  settings=options.settings, search_path=[CALL_COUNTER]) as cluster):
+        with (
+            patch.dict(os.environ, BENCH_CALLS_DIR=str(reports)),
+            servers.dev_cluster(
+                reports.with_name("cluster"),
+                options.nodes,
+                release=options.release,
+                settings=options.settings,
+                search_path=[CALL_COUNTER],
+            ) as cluster,
+        ):
             print(json.dumps(measure(cluster, reports, options)))

@@ -58,9 +58,13 @@ def imported(cluster: Cluster, node: str, tree: Path) -> dict[str, Any]:
                 continue
     if command.returncode:
         raise SystemExit(f"the import failed: {output.decode()}")
-    return {"s": round(time.monotonic() - began, 2), "files": json.loads(output)["files"],
-            "nodes_cpu_s": round((sum(map(cpu_ms, nodes)) - cpu_before_ms) / 1000, 2),
-            "command_mib": round(command_mib), "node_mib": round(memory.peak_mib(cluster.pid(node)))}
+    return {
+        "s": round(time.monotonic() - began, 2),
+        "files": json.loads(output)["files"],
+        "nodes_cpu_s": round((sum(map(cpu_ms, nodes)) - cpu_before_ms) / 1000, 2),
+        "command_mib": round(command_mib),
+        "node_mib": round(memory.peak_mib(cluster.pid(node))),
+    }
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -75,8 +79,10 @@ def run(options: argparse.Namespace) -> None:
     sftp_files = min(options.sftp_files or options.files, options.files)
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
         folder = Path(name)
-        tenth, whole, sent = (fill(folder / tree, files, options.size) for tree, files in (
-            ("tenth", max(1, options.files // 10)), ("whole", options.files), ("sent", sftp_files)))
+        tenth, whole, sent = (
+            fill(folder / tree, files, options.size)
+            for tree, files in (("tenth", max(1, options.files // 10)), ("whole", options.files), ("sent", sftp_files))
+        )
         os.sync()
         with dev_cluster(folder / "cluster", options.nodes) as cluster:
             cluster.wait_upgraded()
@@ -85,17 +91,35 @@ def run(options: argparse.Namespace) -> None:
             small, first, repeat = (imported(cluster, node, tree) for tree in (tenth, whole, whole))
             cluster.settle()
             began = time.monotonic()
-            subprocess.run(["sftp", "-q", "-b", "-", *server.options(), "127.0.0.1"], input=f"put -r {sent} sent\n",
-                           text=True, stdout=subprocess.DEVNULL, check=True)
+            subprocess.run(
+                ["sftp", "-q", "-b", "-", *server.options(), "127.0.0.1"],
+                input=f"put -r {sent} sent\n",
+                text=True,
+                stdout=subprocess.DEVNULL,
+                check=True,
+            )
             sftp_per_s = sftp_files / (time.monotonic() - began)
     assert (first["files"], repeat["files"]) == (options.files, 0)
     per_s = options.files / first["s"]
-    result = {"imported_files": first["files"], "import_per_s": round(per_s), "sftp_per_s": round(sftp_per_s),
-              "times_sftp": round(per_s / sftp_per_s, 1), "repeat_share": round(repeat["s"] / first["s"], 3),
-              "tenth": small, "import": first, "repeat": repeat}
-    print(f"import: {per_s:.0f} files/s, {result['times_sftp']} times sftp put -r (aim: 5); unchanged repeat: "
-          f"{result['repeat_share']:.1%} of that time (aim: 10%)", file=sys.stderr)
+    result = {
+        "imported_files": first["files"],
+        "import_per_s": round(per_s),
+        "sftp_per_s": round(sftp_per_s),
+        "times_sftp": round(per_s / sftp_per_s, 1),
+        "repeat_share": round(repeat["s"] / first["s"], 3),
+        "tenth": small,
+        "import": first,
+        "repeat": repeat,
+    }
+    print(
+        f"import: {per_s:.0f} files/s, {result['times_sftp']} times sftp put -r (aim: 5); unchanged repeat: "
+        f"{result['repeat_share']:.1%} of that time (aim: 10%)",
+        file=sys.stderr,
+    )
     for who in ("command", "node"):
-        print(f"peak of the {who}: {small[f'{who}_mib']} MiB with a tenth of the files, {first[f'{who}_mib']} MiB with "
-              "all", file=sys.stderr)
+        print(
+            f"peak of the {who}: {small[f'{who}_mib']} MiB with a tenth of the files, {first[f'{who}_mib']} MiB with "
+            "all",
+            file=sys.stderr,
+        )
     print(json.dumps(result))

@@ -35,7 +35,8 @@ from tests.support.cluster.populate import populate_paths
 
 LAYOUTS: dict[str, Callable[[int], str]] = {
     "flat": lambda number: f"flat/Invoice-{number:08}.pdf",
-    "spread": lambda number: f"spread/{number // 1000:05}/{number // 10:07}/Invoice-{number:08}.pdf"}
+    "spread": lambda number: f"spread/{number // 1000:05}/{number // 10:07}/Invoice-{number:08}.pdf",
+}
 ABSENT = "absent"
 MEASURE = """async (word) => {
   const find = (selector) => document.querySelector(selector);

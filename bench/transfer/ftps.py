@@ -27,8 +27,15 @@ from bench.transfer.workloads import Figures, timed
 from tests.support.clients.https import demo_login
 from tests.support.partners.vsftpd import VSFTPD, Vsftpd
 
-LFTP_SETTINGS = ("cmd:fail-exit yes", "net:max-retries 1", "xfer:clobber yes", "ftp:ssl-force yes", "ftp:proxy ''",
-                 "ftp:ssl-protect-data yes", "ssl:priority NORMAL:-VERS-ALL:+VERS-TLS1.3:-CIPHER-ALL:+AES-256-GCM")
+LFTP_SETTINGS = (
+    "cmd:fail-exit yes",
+    "net:max-retries 1",
+    "xfer:clobber yes",
+    "ftp:ssl-force yes",
+    "ftp:proxy ''",
+    "ftp:ssl-protect-data yes",
+    "ssl:priority NORMAL:-VERS-ALL:+VERS-TLS1.3:-CIPHER-ALL:+AES-256-GCM",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,22 +49,34 @@ class Ftps:
 
     def lftp(self, directory: Path, commands: list[str]) -> None:
         """Runs the commands in one session, with this local directory."""
-        script = [*(f"set {setting}" for setting in LFTP_SETTINGS), f'set ssl:ca-file "{self.ca}"',
-                  f"open -u {','.join(self.login)} ftp://{self.address}", *commands]
-        subprocess.run(["lftp", "--norc"], input="\n".join([*script, ""]).encode(), cwd=directory, check=True,
-                       stdout=subprocess.DEVNULL)
+        script = [
+            *(f"set {setting}" for setting in LFTP_SETTINGS),
+            f'set ssl:ca-file "{self.ca}"',
+            f"open -u {','.join(self.login)} ftp://{self.address}",
+            *commands,
+        ]
+        subprocess.run(
+            ["lftp", "--norc"],
+            input="\n".join([*script, ""]).encode(),
+            cwd=directory,
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
 
 
 def by_ftps(ftps: Ftps, files: Files) -> Figures:
     """Transfers the files with lftp."""
+
     def transfer(command: str, paths: list[Path]) -> None:
         ftps.lftp(files.large.parent, [command.format(path.name) for path in paths])
 
     server, count, get = ftps.server, len(files.small), f"get {{}} -o {os.devnull}"
-    found = {"put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
-             "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),
-             "put, files": timed(server, count, lambda: transfer("put {}", files.small)),
-             "get, files": timed(server, count, lambda: transfer(get, files.small))}
+    found = {
+        "put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
+        "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),
+        "put, files": timed(server, count, lambda: transfer("put {}", files.small)),
+        "get, files": timed(server, count, lambda: transfer(get, files.small)),
+    }
     transfer(f"get {{}} -o {files.back.name}", [files.large])
     return found
 
@@ -69,11 +88,21 @@ def compare(folder: Path, nodes: int, options: argparse.Namespace) -> list[dict[
         server = server_of(cluster)
         ours = Ftps(server, cluster.node("n1")["ftp"], cluster.ca, demo_login(cluster))
         vsftpd = stack.enter_context(Vsftpd(folder / "vsftpd", options={"require_ssl_reuse": "NO"}))  # as raftmft
-        theirs = Ftps(replace(server, pids=[vsftpd.process.pid], cluster=None), vsftpd.address, str(vsftpd.ca_file),
-                      (vsftpd.user, vsftpd.password))
-        return alternate(folder, options, {"ftps": lambda files: by_ftps(ours, files),
-                                           "sftp": lambda files: by_sftp(server, files),
-                                           "vsftpd": lambda files: by_ftps(theirs, files)})
+        theirs = Ftps(
+            replace(server, pids=[vsftpd.process.pid], cluster=None),
+            vsftpd.address,
+            str(vsftpd.ca_file),
+            (vsftpd.user, vsftpd.password),
+        )
+        return alternate(
+            folder,
+            options,
+            {
+                "ftps": lambda files: by_ftps(ours, files),
+                "sftp": lambda files: by_sftp(server, files),
+                "vsftpd": lambda files: by_ftps(theirs, files),
+            },
+        )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

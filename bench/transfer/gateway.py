@@ -44,8 +44,10 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 MAX_CPU_RATIO, MAX_MEMORY_MIB = 1.5, 100
 PROXY_SOURCE = "127.0.0.9"
-ROW = ("{operation:10} gateway {gateway_cpu_s:6.3f}, HAProxy {haproxy_cpu_s:6.3f} CPU s per GB: {ratio:4.2f} times; "
-       "{gateway_mb_s:.0f} and {haproxy_mb_s:.0f} MB/s")
+ROW = (
+    "{operation:10} gateway {gateway_cpu_s:6.3f}, HAProxy {haproxy_cpu_s:6.3f} CPU s per GB: {ratio:4.2f} times; "
+    "{gateway_mb_s:.0f} and {haproxy_mb_s:.0f} MB/s"
+)
 HAPROXY_CONFIG = f"""
 global
     maxconn 100
@@ -73,7 +75,8 @@ def haproxy(cluster: Cluster, folder: Path) -> Iterator[Web]:
     ports, node = free_ports(2), cluster.node("n1")
     config = HAPROXY_CONFIG + "".join(
         f"listen port{port}\n    bind {HOST}:{port}\n    server n1 {target.removeprefix('https://')} send-proxy\n"
-        for port, target in zip(ports, (node["sftp"], node["https"]), strict=True))
+        for port, target in zip(ports, (node["sftp"], node["https"]), strict=True)
+    )
     with running_haproxy(folder, config) as process:
         wait_for("HAProxy", lambda: is_listening(HOST, ports[1]))
         yield in_front(web_of(cluster), process.pid, ports[0], ports[1], folder / "haproxy.known_hosts")
@@ -82,14 +85,30 @@ def haproxy(cluster: Cluster, folder: Path) -> Iterator[Web]:
 @contextmanager
 def gateway(added: Gateway, folder: Path) -> Iterator[Web]:
     """Runs the gateway as users do. A fork of the tests' server would have more modules in its memory."""
-    words = ["gateway", "run", "--token", added.token, "--data-dir", added.data_dir, "--listen", HOST, "--sftp-port",
-             added.sftp_port, "--https-port", added.https_port, "--member-port", added.member_port]
+    words = [
+        "gateway",
+        "run",
+        "--token",
+        added.token,
+        "--data-dir",
+        added.data_dir,
+        "--listen",
+        HOST,
+        "--sftp-port",
+        added.sftp_port,
+        "--https-port",
+        added.https_port,
+        "--member-port",
+        added.member_port,
+    ]
     with subprocess.Popen([sys.executable, "-m", "raftmft", *map(str, words)]) as process:
         try:
-            wait_for("the gateway", lambda: is_listening(HOST, added.sftp_port)
-                     and is_listening(HOST, added.https_port))
-            yield in_front(web_of(added.cluster), process.pid, added.sftp_port, added.https_port,
-                           folder / "gateway.known_hosts")
+            wait_for(
+                "the gateway", lambda: is_listening(HOST, added.sftp_port) and is_listening(HOST, added.https_port)
+            )
+            yield in_front(
+                web_of(added.cluster), process.pid, added.sftp_port, added.https_port, folder / "gateway.known_hosts"
+            )
         finally:
             process.kill()
 
@@ -105,8 +124,10 @@ def transfer(web: Web, folder: Path, mib: int) -> dict[str, tuple[float, float]]
 
     url = f"{web.url}/files/large"
     write_new(source, mib * MIB)
-    found = {"https put": timed(lambda: web.curl("--upload-file", str(source), url)),
-             "https get": timed(lambda: web.curl(url))}
+    found = {
+        "https put": timed(lambda: web.curl("--upload-file", str(source), url)),
+        "https get": timed(lambda: web.curl(url)),
+    }
     web.curl("--request", "DELETE", url)
     write_new(source, mib * MIB)
     with sessions(web.server, 1, folder, "aes256-gcm@openssh.com") as (session,):
@@ -129,7 +150,8 @@ def compare(subjects: dict[str, Web], folder: Path, options: argparse.Namespace)
                 figures[operation][f"{subject}_mb_s"].append(mb_s)
     rows: list[dict[str, Any]] = [
         {"operation": operation, **{key: round(statistics.median(values), 3) for key, values in found.items()}}
-        for operation, found in figures.items()]
+        for operation, found in figures.items()
+    ]
     return [row | {"ratio": round(row["gateway_cpu_s"] / row["haproxy_cpu_s"], 2)} for row in rows]
 
 
@@ -177,15 +199,23 @@ def run(options: argparse.Namespace) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
-        cluster = stack.enter_context(dev_cluster(
-            folder / "cluster", 1, settings=[f"proxy.trusted={PROXY_SOURCE}/32", "login.rate_per_address=1000"]))
+        cluster = stack.enter_context(
+            dev_cluster(
+                folder / "cluster", 1, settings=[f"proxy.trusted={PROXY_SOURCE}/32", "login.rate_per_address=1000"]
+            )
+        )
         added = Gateway(cluster, "dmz")
-        subjects = {"gateway": stack.enter_context(gateway(added, folder)),
-                    "haproxy": stack.enter_context(haproxy(cluster, folder))}
+        subjects = {
+            "gateway": stack.enter_context(gateway(added, folder)),
+            "haproxy": stack.enter_context(haproxy(cluster, folder)),
+        }
         rows = compare(subjects, folder, options)
         memory = hold_connections(added, subjects["gateway"].server.pids[0], options.connections)
     for row in rows:
         print(ROW.format(**row), "(met)" if row["ratio"] <= MAX_CPU_RATIO else "(MISSED)", file=sys.stderr)
-    print("memory     {before_mib} MiB, and at most {peak_mib} MiB with {connections} connections".format(**memory),
-          "(met)" if memory["peak_mib"] < MAX_MEMORY_MIB else "(MISSED)", file=sys.stderr)
+    print(
+        "memory     {before_mib} MiB, and at most {peak_mib} MiB with {connections} connections".format(**memory),
+        "(met)" if memory["peak_mib"] < MAX_MEMORY_MIB else "(MISSED)",
+        file=sys.stderr,
+    )
     print(json.dumps({"rows": rows, "memory": memory}))

@@ -71,14 +71,19 @@ class Web:
 
     def curl(self, *words: str, config: Sequence[str] = ()) -> None:
         """Runs curl with these further lines of configuration, and discards what it receives."""
-        subprocess.run(self.command(*words, *(("--config", "-") if config else ())), input="\n".join(config).encode(),
-                       stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(
+            self.command(*words, *(("--config", "-") if config else ())),
+            input="\n".join(config).encode(),
+            stdout=subprocess.DEVNULL,
+            check=True,
+        )
 
 
 def web_of(cluster: Cluster) -> Web:
     """Describes the HTTPS port of a running cluster."""
-    return Web(server_of(cluster), cluster.https_url(),
-               ("--cacert", cluster.ca, "--user", ":".join(demo_login(cluster))))
+    return Web(
+        server_of(cluster), cluster.https_url(), ("--cacert", cluster.ca, "--user", ":".join(demo_login(cluster)))
+    )
 
 
 @contextmanager
@@ -96,8 +101,11 @@ def nginx(folder: Path, like: Server) -> Iterator[Web]:
     with subprocess.Popen([NGINX, "-e", folder / "error.log", "-c", folder / "config"]) as process:
         try:
             wait_for("nginx", (folder / "pid").exists)
-            yield Web(replace(like, pids=[process.pid], cluster=None), f"https://127.0.0.1:{port}",
-                      ("--cacert", str(folder / "ca.pem")))
+            yield Web(
+                replace(like, pids=[process.pid], cluster=None),
+                f"https://127.0.0.1:{port}",
+                ("--cacert", str(folder / "ca.pem")),
+            )
         finally:
             process.terminate()
 
@@ -124,6 +132,7 @@ class Files:
 
 def by_https(web: Web, files: Files) -> Figures:
     """Transfers the files with PUT and GET."""
+
     def put(paths: list[Path]) -> None:
         web.curl(config=[f'upload-file = "{path}"\nurl = "{web.url}/files/{path.name}"' for path in paths])
 
@@ -131,10 +140,12 @@ def by_https(web: Web, files: Files) -> Figures:
         web.curl(config=[f'url = "{web.url}/files/{path.name}"' for path in paths])
 
     server, count = web.server, len(files.small)
-    found = {"put, MB": timed(server, files.mb, lambda: put([files.large])),
-             "get, MB": timed(server, files.mb, lambda: get([files.large])),
-             "put, files": timed(server, count, lambda: put(files.small)),
-             "get, files": timed(server, count, lambda: get(files.small))}
+    found = {
+        "put, MB": timed(server, files.mb, lambda: put([files.large])),
+        "get, MB": timed(server, files.mb, lambda: get([files.large])),
+        "put, files": timed(server, count, lambda: put(files.small)),
+        "get, files": timed(server, count, lambda: get(files.small)),
+    }
     web.curl("--output", str(files.back), f"{web.url}/files/{files.large.name}")
     return found
 
@@ -149,13 +160,38 @@ def by_tus(web: Web, files: Files) -> Figures:
 
     def upload() -> None:
         name = base64.b64encode(files.large.name.encode()).decode()
-        location = subprocess.check_output(web.command(
-            *tus, "--request", "POST", "--header", f"Upload-Length: {size}", "--header",
-            f"Upload-Metadata: filename {name}", "--output", os.devnull, "--write-out", "%header{location}",
-            f"{web.url}/uploads"), text=True)
-        patches = [web.command(*tus, "--request", "PATCH", "--header", "Content-Type: application/offset+octet-stream",
-                               "--header", f"Upload-Offset: {offset}", "--upload-file", str(part), web.url + location)
-                   for offset, part in parts.items()]
+        location = subprocess.check_output(
+            web.command(
+                *tus,
+                "--request",
+                "POST",
+                "--header",
+                f"Upload-Length: {size}",
+                "--header",
+                f"Upload-Metadata: filename {name}",
+                "--output",
+                os.devnull,
+                "--write-out",
+                "%header{location}",
+                f"{web.url}/uploads",
+            ),
+            text=True,
+        )
+        patches = [
+            web.command(
+                *tus,
+                "--request",
+                "PATCH",
+                "--header",
+                "Content-Type: application/offset+octet-stream",
+                "--header",
+                f"Upload-Offset: {offset}",
+                "--upload-file",
+                str(part),
+                web.url + location,
+            )
+            for offset, part in parts.items()
+        ]
         further = [word for patch in patches[1:] for word in ("--next", *patch[1:])]  # on the same connection
         subprocess.run([*patches[0], *further], check=True)
 
@@ -169,14 +205,17 @@ def by_tus(web: Web, files: Files) -> Figures:
 def by_sftp(server: Server, files: Files) -> Figures:
     """Transfers the files with sftp."""
     with sessions(server, 1, files.large.parent, "aes256-gcm@openssh.com") as (session,):
+
         def transfer(command: str, paths: list[Path]) -> None:
             session.run([command.format(path.name) for path in paths])
 
         count, get = len(files.small), f"get {{}} {os.devnull}"
-        found = {"put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
-                 "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),
-                 "put, files": timed(server, count, lambda: transfer("put {}", files.small)),
-                 "get, files": timed(server, count, lambda: transfer(get, files.small))}
+        found = {
+            "put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
+            "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),
+            "put, files": timed(server, count, lambda: transfer("put {}", files.small)),
+            "get, files": timed(server, count, lambda: transfer(get, files.small)),
+        }
         transfer(f"get {{}} {files.back.name}", [files.large])
     return found
 
@@ -186,13 +225,18 @@ def compare(folder: Path, options: argparse.Namespace) -> list[dict[str, object]
     with ExitStack() as stack:
         web = web_of(stack.enter_context(dev_cluster(folder / "cluster", options.nodes)))
         peer = stack.enter_context(nginx(folder / "nginx", web.server))
-        subjects = {"https": lambda files: by_https(web, files), "tus": lambda files: by_tus(web, files),
-                    "sftp": lambda files: by_sftp(web.server, files), "nginx": lambda files: by_https(peer, files)}
+        subjects = {
+            "https": lambda files: by_https(web, files),
+            "tus": lambda files: by_tus(web, files),
+            "sftp": lambda files: by_sftp(web.server, files),
+            "nginx": lambda files: by_https(peer, files),
+        }
         return alternate(folder, options, subjects)
 
 
-def alternate(folder: Path, options: argparse.Namespace,
-              subjects: Mapping[str, Callable[[Files], Figures]]) -> list[dict[str, object]]:
+def alternate(
+    folder: Path, options: argparse.Namespace, subjects: Mapping[str, Callable[[Files], Figures]]
+) -> list[dict[str, object]]:
     """Runs each subject once in each round, and returns the medians."""
     (local := folder / "local").mkdir()
     figures = defaultdict(list)
@@ -203,10 +247,15 @@ def alternate(folder: Path, options: argparse.Namespace,
             for operation, figure in transfer(files).items():
                 figures[operation, subject].append(figure)
             files.verify_and_remove()
-    return [{"operation": operation, "subject": subject,
-             "per_s": round(statistics.median(figure.per_s for figure in found), 1),
-             "cpu_ms": round(statistics.median(figure.cpu_ms for figure in found), 3)}
-            for (operation, subject), found in sorted(figures.items())]
+    return [
+        {
+            "operation": operation,
+            "subject": subject,
+            "per_s": round(statistics.median(figure.per_s for figure in found), 1),
+            "cpu_ms": round(statistics.median(figure.cpu_ms for figure in found), 3),
+        }
+        for (operation, subject), found in sorted(figures.items())
+    ]
 
 
 def peak_memory(folder: Path, gb: float) -> list[dict[str, object]]:
@@ -217,16 +266,22 @@ def peak_memory(folder: Path, gb: float) -> list[dict[str, object]]:
         (node,) = web.server.pids
         for mib in (max(1, round(gb * 1e8 / MIB)), max(2, round(gb * 1e9 / MIB))):
             memory.forget(node)
-            with subprocess.Popen(web.command("--upload-file", "-", f"{web.url}/files/{mib}"), stdin=subprocess.PIPE,
-                                  stdout=subprocess.DEVNULL) as curl:
+            with subprocess.Popen(
+                web.command("--upload-file", "-", f"{web.url}/files/{mib}"),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+            ) as curl:
                 assert curl.stdin is not None
                 curl.stdin.writelines(os.urandom(16) + block for _ in range(mib))
             if curl.returncode:
                 raise SystemExit("the upload failed")
             rows.append({"operation": "put", "mib": mib, **memory.peaks(node)})
             memory.forget(node)
-            received = subprocess.check_output(web.command("--output", os.devnull, "--write-out", "%{size_download}",
-                                                           f"{web.url}/zip?dir=/&name={mib}"))
+            received = subprocess.check_output(
+                web.command(
+                    "--output", os.devnull, "--write-out", "%{size_download}", f"{web.url}/zip?dir=/&name={mib}"
+                )
+            )
             if int(received) < mib * MIB:
                 raise SystemExit("the zip is smaller than the file")
             rows.append({"operation": "zip", "mib": mib, **memory.peaks(node)})

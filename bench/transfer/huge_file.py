@@ -37,9 +37,18 @@ APPEND = p.FXF_WRITE | p.FXF_APPEND
 async def connect(cluster: Cluster, node: str, user: str, key: str) -> RawSftp:
     """Opens a session through the given node."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    return await RawSftp.open(None, await asyncssh.connect(
-        host, int(port), known_hosts=cluster.about["known_hosts"], username=user, config=[], agent_path=None,
-        client_keys=[key]))
+    return await RawSftp.open(
+        None,
+        await asyncssh.connect(
+            host,
+            int(port),
+            known_hosts=cluster.about["known_hosts"],
+            username=user,
+            config=[],
+            agent_path=None,
+            client_keys=[key],
+        ),
+    )
 
 
 class Steps:
@@ -65,11 +74,16 @@ class Steps:
             self._is_over = True
             await lag
         grown = {pid: memory.peak_mib(pid) - before[pid] for pid in pids}
-        self.rows.append({
-            "step": name, "ms": round(took * 1e3, 1), "cpu_ms": round((self._cpu() - cpu) * 1e3),
-            "node_mib": round(max(grown[p] for p, what in pids.items() if "worker" not in what), 1),
-            "worker_mib": round(max(grown[p] for p, what in pids.items() if "worker" in what), 1),
-            "lag_ms": round(self._worst * 1e3, 1)})
+        self.rows.append(
+            {
+                "step": name,
+                "ms": round(took * 1e3, 1),
+                "cpu_ms": round((self._cpu() - cpu) * 1e3),
+                "node_mib": round(max(grown[p] for p, what in pids.items() if "worker" not in what), 1),
+                "worker_mib": round(max(grown[p] for p, what in pids.items() if "worker" in what), 1),
+                "lag_ms": round(self._worst * 1e3, 1),
+            }
+        )
         return result
 
     def _cpu(self) -> float:
@@ -127,8 +141,15 @@ async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bo
         await w.remove("partial")
 
     async def show(path: str) -> None:
-        result = json.loads(await asyncio.to_thread(lambda: cluster.run(
-            "file", "show", f"/{user}/{path}", "--first", str(size // MIB - 10), "-o", "json").stdout))
+        result = json.loads(
+            await asyncio.to_thread(
+                lambda: (
+                    cluster.run(
+                        "file", "show", f"/{user}/{path}", "--first", str(size // MIB - 10), "-o", "json"
+                    ).stdout
+                )
+            )
+        )
         assert result["size"] == size and result["health"] == "ok", result
 
     run = steps.run
@@ -169,13 +190,17 @@ def run(options: argparse.Namespace) -> None:
     cluster = Cluster(folder / "c", options.nodes)
     try:
         cluster.start()
-        rows = asyncio.run(life(cluster, options.size_gib * GIB, "demo", cluster.about["users"][0]["key"],
-                                is_short=options.short))
+        rows = asyncio.run(
+            life(cluster, options.size_gib * GIB, "demo", cluster.about["users"][0]["key"], is_short=options.short)
+        )
     finally:
         cluster.stop()
         shutil.rmtree(folder, ignore_errors=True)
     print(f"{'':30}{'ms':>9}{'CPU ms':>9}{'node MiB':>10}{'worker MiB':>12}{'lag ms':>9}", file=sys.stderr)
     for row in rows:
-        print(f"{row['step']:30}{row['ms']:>9}{row['cpu_ms']:>9}{row['node_mib']:>10}{row['worker_mib']:>12}"
-              f"{row['lag_ms']:>9}", file=sys.stderr)
+        print(
+            f"{row['step']:30}{row['ms']:>9}{row['cpu_ms']:>9}{row['node_mib']:>10}{row['worker_mib']:>12}"
+            f"{row['lag_ms']:>9}",
+            file=sys.stderr,
+        )
     print(json.dumps({"size_gib": options.size_gib, "nodes": options.nodes, "rows": rows}))

@@ -83,8 +83,9 @@ def measure(folder: Path, files: int, mib: int, limit_mib: int) -> list[dict[str
             for way in ("put", "get"):
                 forget(cluster.pid(name))
                 with ThreadPoolExecutor(files) as clients:
-                    orders = [f"put {source} m{n}\n" if way == "put" else f"get m{n} {folder}/back{n}\n"
-                              for n in range(files)]
+                    orders = [
+                        f"put {source} m{n}\n" if way == "put" else f"get m{n} {folder}/back{n}\n" for n in range(files)
+                    ]
                     list(clients.map(lambda order: cluster.sftp(name, order, timeout_s=TRANSFER_S), orders))
                 reclaimed = int((group / "memory.failcnt").read_text()) if group else 0
                 rows.append({"way": way, **peaks(cluster.pid(name)), "failcnt": reclaimed})
@@ -100,8 +101,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--files", type=int, default=8, help="concurrent transfers")
     parser.add_argument("--mib", type=int, default=1024, help="size of each file")
     parser.add_argument("--limit-mib", type=int, default=0, help="memory limit; 0 means none")
-    parser.add_argument("--dir", type=Path,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", type=Path, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:

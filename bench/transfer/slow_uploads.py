@@ -40,8 +40,9 @@ def upload(cluster: Cluster, protocol: str, rate: int, file: Path) -> None:
     if protocol == "scp":
         subprocess.run(["scp", "-Oq", *sftp[sftp.index("-P") : -1], file, f"{sftp[-1]}:"], check=True)
     elif protocol in ("sftp", "overwrite"):
-        subprocess.run([sftp[0], "-B", "32768", *sftp[1:]], input=f"put {file}\n".encode(), check=True,
-                       stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [sftp[0], "-B", "32768", *sftp[1:]], input=f"put {file}\n".encode(), check=True, stdout=subprocess.DEVNULL
+        )
     else:
         _upload_by_curl(cluster, protocol, rate, file)
 
@@ -51,12 +52,34 @@ def _upload_by_curl(cluster: Cluster, protocol: str, rate: int, file: Path) -> N
     target = {
         "ftps": ["--ssl-reqd", f"ftp://{cluster.node('n1')['ftp']}/{file.name}"],
         "put": [f"{url}/files/{file.name}"],
-        "tus": ["-XPOST", "-HTus-Resumable: 1.0.0", "-HContent-Type: application/offset+octet-stream",
-                f"-HUpload-Metadata: path {base64.b64encode(f'/{file.name}'.encode()).decode()}",
-                f"-HUpload-Length: {len(content)}", f"{url}/uploads"]}[protocol]
-    with subprocess.Popen(["curl", "-q", "-sSf", "--noproxy", "*", "--cacert", cluster.ca, "-T", "-",
-                           "-u", ":".join(demo_login(cluster)), *target],
-                          stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as curl:
+        "tus": [
+            "-XPOST",
+            "-HTus-Resumable: 1.0.0",
+            "-HContent-Type: application/offset+octet-stream",
+            f"-HUpload-Metadata: path {base64.b64encode(f'/{file.name}'.encode()).decode()}",
+            f"-HUpload-Length: {len(content)}",
+            f"{url}/uploads",
+        ],
+    }[protocol]
+    with subprocess.Popen(
+        [
+            "curl",
+            "-q",
+            "-sSf",
+            "--noproxy",
+            "*",
+            "--cacert",
+            cluster.ca,
+            "-T",
+            "-",
+            "-u",
+            ":".join(demo_login(cluster)),
+            *target,
+        ],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        bufsize=0,
+    ) as curl:
         assert curl.stdin is not None
         began = time.monotonic()
         for offset in range(0, len(content), step):
@@ -84,8 +107,11 @@ def measure(cluster: Cluster, folder: Path, protocol: str, uploads: int, rate: i
 def _warm_up(cluster: Cluster) -> None:
     """Has the members create the files that they need for their first content."""
     cluster.sftp("n1", f"put {__file__} first\nput {__file__} second\nrm first")
-    wait_for("the reference counts", lambda: all(
-        (cluster.folder / name / "state/references.db").exists() for name in cluster.names), 120)
+    wait_for(
+        "the reference counts",
+        lambda: all((cluster.folder / name / "state/references.db").exists() for name in cluster.names),
+        120,
+    )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -102,14 +128,24 @@ def run(options: argparse.Namespace) -> None:
     """Prints a table on standard error, and a line of JSON."""
     rows = []
     for release in dict.fromkeys(["", options.release]):
-        with tempfile.TemporaryDirectory() as name, dev_cluster(
-                Path(name) / "cluster", options.nodes, release=release, workers=1) as cluster:
+        with (
+            tempfile.TemporaryDirectory() as name,
+            dev_cluster(Path(name) / "cluster", options.nodes, release=release, workers=1) as cluster,
+        ):
             _warm_up(cluster)
             for protocol, kb_per_s, uploads in product(options.protocols, options.kb_per_s, options.uploads):
                 rate = 1000 * kb_per_s
-                rows.append({"version": release or "current", "protocol": protocol, "kb_per_s": kb_per_s,
-                             "uploads": uploads,
-                             "written": measure(cluster, Path(name), protocol, uploads, rate, rate * options.seconds)})
-                print("{version:10}{protocol:10}{uploads:>4} at {kb_per_s:>4} KB/s  {written}".format(**rows[-1]),
-                      file=sys.stderr)
+                rows.append(
+                    {
+                        "version": release or "current",
+                        "protocol": protocol,
+                        "kb_per_s": kb_per_s,
+                        "uploads": uploads,
+                        "written": measure(cluster, Path(name), protocol, uploads, rate, rate * options.seconds),
+                    }
+                )
+                print(
+                    "{version:10}{protocol:10}{uploads:>4} at {kb_per_s:>4} KB/s  {written}".format(**rows[-1]),
+                    file=sys.stderr,
+                )
     print(json.dumps({"nodes": options.nodes, "seconds": options.seconds, "rows": rows}))

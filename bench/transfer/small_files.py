@@ -112,8 +112,9 @@ class Plain(Sshd):
 class Subject:
     """A server together with the settings under which it is measured."""
 
-    def __init__(self, name: str, server: Raftmft | Plain, folder: str = "", opens: str = "",
-                 fsyncs: bool = False) -> None:
+    def __init__(
+        self, name: str, server: Raftmft | Plain, folder: str = "", opens: str = "", fsyncs: bool = False
+    ) -> None:
         self.name, self.server, self.folder, self.opens, self.fsyncs = name, server, folder, opens, fsyncs
 
     def prepare(self) -> None:
@@ -145,9 +146,16 @@ async def sessions(subject: Subject, count: int) -> list[RawSftp]:
     async def one(number: int) -> None:
         async with at_once:
             connection = await asyncssh.connect(
-                "127.0.0.1", ports[number % len(ports)], username=subject.server.user,
-                client_keys=[subject.server.key], known_hosts=None, config=None, agent_path=None,
-                encryption_algs=["aes128-gcm@openssh.com"], compression_algs=None)
+                "127.0.0.1",
+                ports[number % len(ports)],
+                username=subject.server.user,
+                client_keys=[subject.server.key],
+                known_hosts=None,
+                config=None,
+                agent_path=None,
+                encryption_algs=["aes128-gcm@openssh.com"],
+                compression_algs=None,
+            )
             found.append(await RawSftp.open(None, connection))
 
     await asyncio.gather(*(one(number) for number in range(count)))
@@ -181,8 +189,12 @@ async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: fl
         number = 0
         while (at := time.perf_counter()) < deadline:
             serial = time.time_ns() if what is put else number % min(NAMES, written[me])
-            await what(subject, sftp, f"{subject.folder}p{me}-{number % NAMES}" if what is put
-                       else f"{subject.folder}p{me}-{serial}", serial)
+            await what(
+                subject,
+                sftp,
+                f"{subject.folder}p{me}-{number % NAMES}" if what is put else f"{subject.folder}p{me}-{serial}",
+                serial,
+            )
             number += 1
             took.append(time.perf_counter() - at)
         if what is put:
@@ -193,10 +205,16 @@ async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: fl
     mine, after = time.process_time() - mine, subject.cpu()
     thousand, ordered = len(took) / 1000, sorted(took)
     return {
-        "per_s": len(took) / seconds, "p50_ms": 1e3 * statistics.median(ordered),
-        "p99_ms": 1e3 * ordered[int(len(ordered) * 0.99)], "node_s_per_1k": (after[0] - cpu[0]) / thousand,
-        "worker_s_per_1k": (after[1] - cpu[1]) / thousand, "client_s_per_1k": mine / thousand,
-        "client_cores": mine / seconds, "commits": (subject.commits() - commits) / len(took), "count": len(took)}
+        "per_s": len(took) / seconds,
+        "p50_ms": 1e3 * statistics.median(ordered),
+        "p99_ms": 1e3 * ordered[int(len(ordered) * 0.99)],
+        "node_s_per_1k": (after[0] - cpu[0]) / thousand,
+        "worker_s_per_1k": (after[1] - cpu[1]) / thousand,
+        "client_s_per_1k": mine / thousand,
+        "client_cores": mine / seconds,
+        "commits": (subject.commits() - commits) / len(took),
+        "count": len(took),
+    }
 
 
 written: dict[int, int] = {}
@@ -225,8 +243,17 @@ class Counted:
     def __init__(self, pids: list[int]) -> None:
         self._file = tempfile.NamedTemporaryFile(suffix=".strace")
         self._process = subprocess.Popen(
-            ["strace", "-f", "-qq", "-e", "trace=fdatasync,fsync", "-o", self._file.name,
-             *(word for pid in pids for word in ("-p", str(pid)))])
+            [
+                "strace",
+                "-f",
+                "-qq",
+                "-e",
+                "trace=fdatasync,fsync",
+                "-o",
+                self._file.name,
+                *(word for pid in pids for word in ("-p", str(pid))),
+            ]
+        )
         time.sleep(1.0)  # gives strace time to attach to all of them
 
     def stop(self) -> int:
@@ -236,20 +263,24 @@ class Counted:
         return len(re.findall(rb"(?m)^\d+ +f(?:data)?sync\(", Path(self._file.name).read_bytes()))
 
 
-HEAD = (f"{'':16}{'at once':>8}{'':>5}{'per s':>8}{'p50 ms':>8}{'p99 ms':>8}{'node s/1k':>11}{'worker s/1k':>13}"
-        f"{'client s/1k':>13}{'cores':>7}{'commits':>9}{'syncs':>7}")
+HEAD = (
+    f"{'':16}{'at once':>8}{'':>5}{'per s':>8}{'p50 ms':>8}{'p99 ms':>8}{'node s/1k':>11}{'worker s/1k':>13}"
+    f"{'client s/1k':>13}{'cores':>7}{'commits':>9}{'syncs':>7}"
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sessions", type=int, nargs="+", default=[1, 8, 64], help="concurrent sessions")
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
     parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement")
-    parser.add_argument("--syncs", action="store_true",
-                        help="count syncs with strace, which distorts the other figures")
+    parser.add_argument(
+        "--syncs", action="store_true", help="count syncs with strace, which distorts the other figures"
+    )
     every = ["strict", "relaxed", "sshd"]
     parser.add_argument("--only", choices=every, nargs="+", default=every, help="subjects to measure")
-    parser.add_argument("--dir", default=None,
-                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument(
+        "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -259,8 +290,11 @@ def run(options: argparse.Namespace) -> None:
         subjects: list[Subject] = []
         if {"strict", "relaxed"} & set(options.only):
             servers.append(Raftmft(folder / "three"))
-            subjects += [Subject(f"raftmft {opens}", servers[-1], opens=opens)
-                         for opens in ("strict", "relaxed") if opens in options.only]
+            subjects += [
+                Subject(f"raftmft {opens}", servers[-1], opens=opens)
+                for opens in ("strict", "relaxed")
+                if opens in options.only
+            ]
         if "sshd" in options.only:
             servers.append(Plain(folder / "sshd"))
             subjects.append(Subject("sshd + fsync", servers[-1], f"{folder}/sshd/files/", fsyncs=True))
@@ -276,12 +310,15 @@ def run(options: argparse.Namespace) -> None:
                 for name, results in rounds.items():
                     row = {key: round(statistics.median(r[way][key] for r in results), 3) for key in results[0][way]}
                     rows.append({"subject": name, "sessions": count, "way": way, **row})
-                    print(f"{name:16}{count:>8}{way:>5}{row['per_s']:>8.0f}{row['p50_ms']:>8.2f}{row['p99_ms']:>8.1f}"
-                          f"{row['node_s_per_1k']:>11.2f}{row['worker_s_per_1k']:>13.2f}{row['client_s_per_1k']:>13.2f}"
-                          f"{row['client_cores']:>7.2f}{row['commits']:>9.2f}{row.get('syncs', 0):>7.1f}",
-                          file=sys.stderr)
-        print(json.dumps({"rounds": options.rounds, "seconds": options.seconds, "load": os.getloadavg()[0],
-                          "rows": rows}))
+                    print(
+                        f"{name:16}{count:>8}{way:>5}{row['per_s']:>8.0f}{row['p50_ms']:>8.2f}{row['p99_ms']:>8.1f}"
+                        f"{row['node_s_per_1k']:>11.2f}{row['worker_s_per_1k']:>13.2f}{row['client_s_per_1k']:>13.2f}"
+                        f"{row['client_cores']:>7.2f}{row['commits']:>9.2f}{row.get('syncs', 0):>7.1f}",
+                        file=sys.stderr,
+                    )
+        print(
+            json.dumps({"rounds": options.rounds, "seconds": options.seconds, "load": os.getloadavg()[0], "rows": rows})
+        )
     finally:
         for server in servers:
             server.stop()

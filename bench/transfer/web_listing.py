@@ -45,6 +45,7 @@ MEASURE = """async ([step, count]) => {
 
 def fill(cluster: Cluster, count: int) -> None:
     """Uploads small files, whose sizes are in another order than their names, into /many."""
+
     def upload(first: int) -> None:
         with Session(cluster) as session:
             for number in range(first, count, UPLOADERS):

@@ -64,8 +64,12 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
     elapsed_s = time.perf_counter() - began
     used_s = _cpu_s_when_quiet(server) - before_s
     main_ms = [processes.cpu_ms(pid) - before_ms for pid, before_ms in nodes_ms.items()]
-    return Figure(units / elapsed_s, 1e3 * used_s / units, max(main_ms, default=0.0) / units,
-                  sum(main_ms) / used_s / 10 if used_s else 0.0)
+    return Figure(
+        units / elapsed_s,
+        1e3 * used_s / units,
+        max(main_ms, default=0.0) / units,
+        sum(main_ms) / used_s / 10 if used_s else 0.0,
+    )
 
 
 def _cpu_s_when_quiet(server: Server) -> float:
@@ -88,8 +92,9 @@ class _Files:
 
     def put(self, command: str, each: int, size: int, units: float) -> Figure:
         """Uploads `each` new files in every session."""
-        names = [[f"{session}-{len(own) + number}" for number in range(each)]
-                 for session, own in enumerate(self.uploaded)]
+        names = [
+            [f"{session}-{len(own) + number}" for number in range(each)] for session, own in enumerate(self.uploaded)
+        ]
         for own, new in zip(self.uploaded, names, strict=True):
             own += new
             for name in new:
@@ -112,9 +117,11 @@ class _Files:
 
 
 @contextmanager
-def small_files(server: Server, local: Path, scale: float, *, count: int,
-                ways: Sequence[str] = ("put", "get")) -> Iterator[Round]:
+def small_files(
+    server: Server, local: Path, scale: float, *, count: int, ways: Sequence[str] = ("put", "get")
+) -> Iterator[Round]:
     """Uploads files of 4 KiB with fsync and downloads them, with `count` concurrent sessions."""
+
     def transfer(way: str, total: float) -> Figure:
         each = max(1, round(total * scale / count))
         figure = files.put("put -f", each, SMALL, each * count) if way == "put" else files.get(each, each * count)
@@ -131,6 +138,7 @@ def small_files(server: Server, local: Path, scale: float, *, count: int,
 @contextmanager
 def large_files(server: Server, local: Path, scale: float, *, count: int, cipher: str = "") -> Iterator[Round]:
     """Uploads one large file in each of `count` concurrent sessions, and downloads it."""
+
     def one_round() -> Figures:
         found = {"put, MB": files.put("put", 1, size, total_mb), "get, MB": files.get(1, total_mb)}
         for path in local.iterdir():
@@ -146,6 +154,7 @@ def large_files(server: Server, local: Path, scale: float, *, count: int, cipher
 
 def unprepared(measure: Callable[[Any, Path, float], Figures]) -> Workload:
     """Makes a workload of a function that measures a whole round. Each round gets an empty local directory."""
+
     @contextmanager
     def workload(subject: Any, local: Path, scale: float) -> Iterator[Round]:
         def one_round() -> Figures:
@@ -168,10 +177,13 @@ def listing(server: Server, local: Path, scale: float) -> Figures:
 @unprepared
 def first_bytes(server: Server, local: Path, scale: float) -> Figures:
     """Measures the time from OPEN until the first 4 KiB have arrived."""
+
     async def main() -> Figure:
         took: list[float] = []
-        session = await Session.open(["ssh", *server.options(), "-s", "127.0.0.1", "sftp"], lambda name, seconds, _: (
-            took.append(seconds) if name in ("open to read", "read") else None))
+        session = await Session.open(
+            ["ssh", *server.options(), "-s", "127.0.0.1", "sftp"],
+            lambda name, seconds, _: took.append(seconds) if name in ("open to read", "read") else None,
+        )
         path, count = f"{server.home}/{secrets.token_hex(4)}", int(500 * scale)
         stored, cpu = await session.put(path, SMALL), cpu_s(server.pids)
         for _ in range(count):
@@ -190,8 +202,10 @@ def mirror(server: Server, local: Path, scale: float) -> Figures:
     for number in range(count):
         (local / str(number // 10)).mkdir(exist_ok=True)
         write_new(local / str(number // 10) / str(number), SMALL)
-    script = (f'set sftp:connect-program "ssh {shlex.join(server.options())}"; set net:max-retries 1; '
-              f'open -u {server.user}, sftp://127.0.0.1; cd "{server.home}"; mirror -R . {secrets.token_hex(4)}')
+    script = (
+        f'set sftp:connect-program "ssh {shlex.join(server.options())}"; set net:max-retries 1; '
+        f'open -u {server.user}, sftp://127.0.0.1; cd "{server.home}"; mirror -R . {secrets.token_hex(4)}'
+    )
     return {"files": timed(server, count, lambda: subprocess.run(["lftp", "-c", script], cwd=local, check=True))}
 
 

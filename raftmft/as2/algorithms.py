@@ -86,26 +86,32 @@ class Cipher:
     legacy: bool = False
 
 
-DIGESTS = {digest.name: digest for digest in (
-    Digest("sha256", "sha-256", hashes.SHA256, "2.16.840.1.101.3.4.2.1", f"{PKCS1}.11"),
-    Digest("sha384", "sha-384", hashes.SHA384, "2.16.840.1.101.3.4.2.2", f"{PKCS1}.12"),
-    Digest("sha512", "sha-512", hashes.SHA512, "2.16.840.1.101.3.4.2.3", f"{PKCS1}.13"),
-    Digest("sha224", "sha-224", hashes.SHA224, "2.16.840.1.101.3.4.2.4", f"{PKCS1}.14"),
-    Digest("sha1", "sha1", hashes.SHA1, "1.3.14.3.2.26", f"{PKCS1}.5", legacy=True),
-    Digest("md5", "md5", hashes.MD5, "1.2.840.113549.2.5", f"{PKCS1}.4", legacy=True),
-)}
+DIGESTS = {
+    digest.name: digest
+    for digest in (
+        Digest("sha256", "sha-256", hashes.SHA256, "2.16.840.1.101.3.4.2.1", f"{PKCS1}.11"),
+        Digest("sha384", "sha-384", hashes.SHA384, "2.16.840.1.101.3.4.2.2", f"{PKCS1}.12"),
+        Digest("sha512", "sha-512", hashes.SHA512, "2.16.840.1.101.3.4.2.3", f"{PKCS1}.13"),
+        Digest("sha224", "sha-224", hashes.SHA224, "2.16.840.1.101.3.4.2.4", f"{PKCS1}.14"),
+        Digest("sha1", "sha1", hashes.SHA1, "1.3.14.3.2.26", f"{PKCS1}.5", legacy=True),
+        Digest("md5", "md5", hashes.MD5, "1.2.840.113549.2.5", f"{PKCS1}.4", legacy=True),
+    )
+}
 DIGESTS_BY_OID = {oid: digest for digest in DIGESTS.values() for oid in (digest.oid, digest.rsa_oid)}
 """Like OpenSSL, this accepts a signature algorithm in the place of its digest."""
 
-CIPHERS = {cipher.name: cipher for cipher in (
-    Cipher("aes256-cbc", AES, "2.16.840.1.101.3.4.1.42", 32),
-    Cipher("aes192-cbc", AES, "2.16.840.1.101.3.4.1.22", 24),
-    Cipher("aes128-cbc", AES, "2.16.840.1.101.3.4.1.2", 16),
-    Cipher("aes256-gcm", AES, "2.16.840.1.101.3.4.1.46", 32, gcm=True),
-    Cipher("aes192-gcm", AES, "2.16.840.1.101.3.4.1.26", 24, gcm=True),
-    Cipher("aes128-gcm", AES, "2.16.840.1.101.3.4.1.6", 16, gcm=True),
-    Cipher("3des-cbc", TripleDES, "1.2.840.113549.3.7", 24, block_bytes=8, legacy=True),
-)}
+CIPHERS = {
+    cipher.name: cipher
+    for cipher in (
+        Cipher("aes256-cbc", AES, "2.16.840.1.101.3.4.1.42", 32),
+        Cipher("aes192-cbc", AES, "2.16.840.1.101.3.4.1.22", 24),
+        Cipher("aes128-cbc", AES, "2.16.840.1.101.3.4.1.2", 16),
+        Cipher("aes256-gcm", AES, "2.16.840.1.101.3.4.1.46", 32, gcm=True),
+        Cipher("aes192-gcm", AES, "2.16.840.1.101.3.4.1.26", 24, gcm=True),
+        Cipher("aes128-gcm", AES, "2.16.840.1.101.3.4.1.6", 16, gcm=True),
+        Cipher("3des-cbc", TripleDES, "1.2.840.113549.3.7", 24, block_bytes=8, legacy=True),
+    )
+}
 CIPHERS_BY_OID = {cipher.oid: cipher for cipher in CIPHERS.values()}
 
 
@@ -119,5 +125,8 @@ def check_allowed(algorithm: Digest | Cipher, allow_legacy: bool) -> None:
     """Refuses a legacy algorithm unless the partner may use it."""
     if algorithm.legacy and not allow_legacy:
         better = "sha256" if isinstance(algorithm, Digest) else "aes256-cbc"
-        raise As2Error(f"the partner uses the legacy algorithm {algorithm.name}: ask for {better}, or set "
-                       "--legacy-algorithms for this partner", Modifier.INSUFFICIENT_SECURITY)
+        raise As2Error(
+            f"the partner uses the legacy algorithm {algorithm.name}: ask for {better}, or set "
+            "--legacy-algorithms for this partner",
+            Modifier.INSUFFICIENT_SECURITY,
+        )

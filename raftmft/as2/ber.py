@@ -71,7 +71,7 @@ def content_kind(start: Buffer) -> str | None:
     """Returns the kind of CMS message that begins with these KIND_BYTES, if any."""
     if len(start) < 2 or start[0] != SEQUENCE:
         return None
-    after_header = bytes(start[2 + max(start[1] - 0x80, 0):KIND_BYTES])
+    after_header = bytes(start[2 + max(start[1] - 0x80, 0) : KIND_BYTES])
     return next((kind for content_type, kind in KINDS.items() if after_header.startswith(content_type)), None)
 
 
@@ -196,15 +196,15 @@ class Reader:
             return False
         first = data[start + 1]
         header_bytes = 2 + max(first - 0x80, 0)
-        header = data[start:start + header_bytes]
+        header = data[start : start + header_bytes]
         length = first if first < 0x80 else int.from_bytes(header[2:])
         if length < MIN_FRAGMENT_BYTES or first > 0x80 + MAX_LENGTH_BYTES:
             return False
         step = header_bytes + length
         last = min(len(data), start + self._remaining()) - step
         at = start
-        while at <= last and data[at:at + header_bytes] == header:
-            fragments.append(data[at + header_bytes:at + step])
+        while at <= last and data[at : at + header_bytes] == header:
+            fragments.append(data[at + header_bytes : at + step])
             at += step
         self._at = at
         self._count_fragments((at - start) // step, length)
@@ -229,8 +229,11 @@ class Reader:
             raise Malformed("an element is missing")
         encoded = yield from self._take(2)
         tag, first = encoded
-        if tag & LONG_TAG == LONG_TAG or first > 0x80 + MAX_LENGTH_BYTES or (
-                first == INDEFINITE and not tag & CONSTRUCTED):
+        if (
+            tag & LONG_TAG == LONG_TAG
+            or first > 0x80 + MAX_LENGTH_BYTES
+            or (first == INDEFINITE and not tag & CONSTRUCTED)
+        ):
             raise Malformed("an invalid tag or length")
         length = None if first == INDEFINITE else first
         if first > 0x80:
@@ -258,7 +261,7 @@ class Reader:
         while count:
             while self._at == len(self._data):
                 yield None
-            part = self._data[self._at:self._at + count]
+            part = self._data[self._at : self._at + count]
             parts.append(part)
             self._at += len(part)
             count -= len(part)
@@ -287,7 +290,7 @@ class Decoder:
         """Yields the content that `data` completes. The caller must exhaust the iterator."""
         try:
             for start in range(0, len(data), MAX_PIECE_BYTES):
-                self._reader.supply(bytes(data[start:start + MAX_PIECE_BYTES]))
+                self._reader.supply(bytes(data[start : start + MAX_PIECE_BYTES]))
                 while (piece := next(self._parser, None)) is not None:
                     if piece:
                         yield piece

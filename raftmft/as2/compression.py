@@ -52,7 +52,7 @@ class Decompressor(ber.Decoder):
                 yield None
                 continue
             for start in range(0, len(piece), INPUT_STEP_BYTES):
-                yield from self._inflate(memoryview(piece)[start:start + INPUT_STEP_BYTES])
+                yield from self._inflate(memoryview(piece)[start : start + INPUT_STEP_BYTES])
         if not self._inflater.eof:
             raise Malformed("its zlib stream is incomplete")
 

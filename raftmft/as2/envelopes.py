@@ -68,8 +68,12 @@ class Encryptor:
         rest = encrypted_size + (len(ber.element(ber.OCTETS, bytes(TAG_BYTES))) if cipher.gcm else 0)
         recipient = _recipient_info(certificate, key, OAEP_TRANSPORT if oaep else PKCS1_TRANSPORT)
         self._header = ber.content_info(
-            ber.AUTH_ENVELOPED if cipher.gcm else ber.ENVELOPED, structures.encode_integer(0),
-            ber.element(ber.SET, recipient), _content_opening(cipher, iv, encrypted_size), rest=rest)
+            ber.AUTH_ENVELOPED if cipher.gcm else ber.ENVELOPED,
+            structures.encode_integer(0),
+            ber.element(ber.SET, recipient),
+            _content_opening(cipher, iv, encrypted_size),
+            rest=rest,
+        )
         self._context: Any = _engine(cipher, key, iv).encryptor()
         self._padding = bytes([padding_bytes]) * padding_bytes
         self._gcm = cipher.gcm
@@ -96,18 +100,30 @@ def _recipient_info(certificate: x509.Certificate, key: bytes, transport: Algori
     if isinstance(public_key, rsa.RSAPublicKey):
         with suppress(ValueError):
             encrypted_key = public_key.encrypt(key, _key_padding(transport))
-            return ber.element(ber.SEQUENCE, structures.encode_integer(0), structures.issuer_and_serial(certificate),
-                               transport.encode(), ber.element(ber.OCTETS, encrypted_key))
-    raise As2Error("the partner's certificate cannot be used for encryption: ask the partner for one with an RSA key "
-                   "of at least 2048 bits")
+            return ber.element(
+                ber.SEQUENCE,
+                structures.encode_integer(0),
+                structures.issuer_and_serial(certificate),
+                transport.encode(),
+                ber.element(ber.OCTETS, encrypted_key),
+            )
+    raise As2Error(
+        "the partner's certificate cannot be used for encryption: ask the partner for one with an RSA key "
+        "of at least 2048 bits"
+    )
 
 
 def _content_opening(cipher: Cipher, iv: bytes, size: int) -> bytes:
     parameters = ber.element(ber.OCTETS, iv)
     if cipher.gcm:
         parameters = ber.element(ber.SEQUENCE, parameters, structures.encode_integer(TAG_BYTES))
-    return ber.opening(ber.SEQUENCE, ber.DATA, Algorithm(cipher.oid, parameters).encode(),
-                       ber.opening(ber.IMPLICIT_0, rest=size), rest=size)
+    return ber.opening(
+        ber.SEQUENCE,
+        ber.DATA,
+        Algorithm(cipher.oid, parameters).encode(),
+        ber.opening(ber.IMPLICIT_0, rest=size),
+        rest=size,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,8 +155,11 @@ def _read_recipients(reader: ber.Reader) -> ber.Reading[list[RecipientInfo]]:
             continue
         match (yield from reader.children(ber.SEQUENCE)):
             case [_, identifier, algorithm, key]:
-                recipients.append(RecipientInfo(CertificateId.decode(identifier), Algorithm.decode(algorithm),
-                                                structures.decode_octets(key)))
+                recipients.append(
+                    RecipientInfo(
+                        CertificateId.decode(identifier), Algorithm.decode(algorithm), structures.decode_octets(key)
+                    )
+                )
             case _:
                 raise Malformed("invalid RecipientInfo")
     yield from reader.leave()
@@ -150,8 +169,10 @@ def _read_recipients(reader: ber.Reader) -> ber.Reading[list[RecipientInfo]]:
 
 
 def _unsupported(what: str) -> As2Error:
-    return As2Error(f"the message is encrypted with {what}, which is not supported: ask the partner to use aes256-cbc "
-                    "and RSA", Modifier.DECRYPTION_FAILED)
+    return As2Error(
+        f"the message is encrypted with {what}, which is not supported: ask the partner to use aes256-cbc and RSA",
+        Modifier.DECRYPTION_FAILED,
+    )
 
 
 class Decryptor(ber.Decoder):
@@ -218,16 +239,26 @@ class Decryptor(ber.Decoder):
         return self.cipher, iv, number or (MIN_TAG_BYTES if algorithm.parameters[0] == ber.SEQUENCE else TAG_BYTES)
 
     def _content_key(self, recipients: list[RecipientInfo], cipher: Cipher) -> bytes:
-        candidates = [(match, recipient, pair) for recipient in recipients for pair in self._keys
-                      if (match := recipient.identifier.match(pair.certificate))]
+        candidates = [
+            (match, recipient, pair)
+            for recipient in recipients
+            for pair in self._keys
+            if (match := recipient.identifier.match(pair.certificate))
+        ]
         if not candidates:
-            raise As2Error(f"the message is encrypted to a certificate ({recipients[0].identifier}) that the identity "
-                           "does not have: send the partner the identity's current certificate", self.MODIFIER)
+            raise As2Error(
+                f"the message is encrypted to a certificate ({recipients[0].identifier}) that the identity "
+                "does not have: send the partner the identity's current certificate",
+                self.MODIFIER,
+            )
         candidates.sort(key=lambda candidate: candidate[0], reverse=True)
         self.recipient = candidates[0][2].certificate
         key = os.urandom(cipher.key_bytes)
-        self.key_error = As2Error("the message names the identity's certificate, but its key cannot decrypt it: "
-                                  "compare the certificate's fingerprint with the partner", self.MODIFIER)
+        self.key_error = As2Error(
+            "the message names the identity's certificate, but its key cannot decrypt it: "
+            "compare the certificate's fingerprint with the partner",
+            self.MODIFIER,
+        )
         # Every candidate is tried, the best one last, so that the time does not show which of them succeeded.
         for _, recipient, pair in reversed(candidates[:MAX_KEY_ATTEMPTS]):
             decrypted = recipient.decrypt(pair)

@@ -21,8 +21,10 @@ MAX_REQUESTED_DIGESTS = 8
 
 _ENCODED_WORD = re.compile(r"=\?([\w-]+)\?([bq])\?([ ->@-~]*)\?=(?:[ \t]+(?==\?))?", re.IGNORECASE | re.ASCII)
 # Python also has codecs that are not character sets, and caches every name that is looked up.
-_CHARSET = re.compile(r"iso-8859-[0-9]{1,2}|(windows-|cp)125[0-8]|iso-2022-jp|shift_jis|euc-(jp|kr)|gb(k|2312|18030)|"
-                      r"big5|koi8-[ru]")
+_CHARSET = re.compile(
+    r"iso-8859-[0-9]{1,2}|(windows-|cp)125[0-8]|iso-2022-jp|shift_jis|euc-(jp|kr)|gb(k|2312|18030)|"
+    r"big5|koi8-[ru]"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,7 @@ def quote_as2_id(as2_id: str) -> str:
 
 def parse_as2_ids(headers: Headers) -> tuple[str, str]:
     """Returns the AS2 IDs of the sender and the recipient. Raises As2Error if one is missing or invalid."""
+
     def parse(name: str) -> str:
         as2_id = unquoted(headers.get(name.lower(), ""))
         if not re.fullmatch(r"[ -~]{1,128}", as2_id):
@@ -96,16 +99,24 @@ def parse_message_headers(headers: Headers) -> MessageHeaders:
 
 def address_headers(as2_from: str, as2_to: str, message_id: str) -> dict[str, str]:
     """Returns the HTTP headers that messages and MDNs have in common. Version 1.1 announces compression."""
-    return {"AS2-Version": "1.1", "AS2-From": quote_as2_id(as2_from), "AS2-To": quote_as2_id(as2_to),
-            "Message-ID": message_id, "MIME-Version": "1.0", "Date": formatdate(usegmt=True)}
+    return {
+        "AS2-Version": "1.1",
+        "AS2-From": quote_as2_id(as2_from),
+        "AS2-To": quote_as2_id(as2_to),
+        "Message-ID": message_id,
+        "MIME-Version": "1.0",
+        "Date": formatdate(usegmt=True),
+    }
 
 
 def check_content_type(content_type: str) -> None:
     """Raises As2Error unless a file can be sent with this type."""
     is_valid = re.fullmatch(r"[\w.+-]{1,127}/[\w.+-]{1,127}( *;[ -~]{0,255})?", content_type, re.ASCII)
     if not is_valid or media_type({"content-type": content_type}).startswith(("multipart/", "application/pkcs7-")):
-        raise As2Error(f"a file cannot be sent as '{clipped(content_type)}'; use a content type such as "
-                       "application/edi-x12 or application/octet-stream")
+        raise As2Error(
+            f"a file cannot be sent as '{clipped(content_type)}'; use a content type such as "
+            "application/edi-x12 or application/octet-stream"
+        )
 
 
 def content_disposition(name: str) -> str:
@@ -119,8 +130,9 @@ def content_disposition(name: str) -> str:
 
 def file_name(headers: Headers) -> str | None:
     """Returns the safe form of the name that a part declares, or None if it has no usable name."""
-    return (safe_name(_text_parameter(parameters(headers, "content-disposition"), "filename"))
-            or safe_name(_text_parameter(parameters(headers), "name")))
+    return safe_name(_text_parameter(parameters(headers, "content-disposition"), "filename")) or safe_name(
+        _text_parameter(parameters(headers), "name")
+    )
 
 
 def default_name(message_id: str) -> str:
@@ -135,7 +147,7 @@ def safe_name(text: str) -> str | None:
     if len(name.encode()) > MAX_NAME_BYTES:
         found = re.search(r"\.\w{1,16}\Z", name, re.ASCII)
         extension = found[0] if found else ""
-        name = name.encode()[:MAX_NAME_BYTES - len(extension)].decode(errors="ignore") + extension
+        name = name.encode()[: MAX_NAME_BYTES - len(extension)].decode(errors="ignore") + extension
     return name if name.strip(". ") else None
 
 

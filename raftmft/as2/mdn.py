@@ -38,8 +38,17 @@ MDN_SNIFF_BYTES = 4096
 MAX_TEXT_CHARACTERS = 500
 DUPLICATE = "duplicate-document"
 
-_STORED_HEADERS = ("as2-version", "as2-from", "as2-to", "message-id", "mime-version", "date", "subject", "content-type",
-                   "content-transfer-encoding")
+_STORED_HEADERS = (
+    "as2-version",
+    "as2-from",
+    "as2-to",
+    "message-id",
+    "mime-version",
+    "date",
+    "subject",
+    "content-type",
+    "content-transfer-encoding",
+)
 _POSITIVE = re.compile(r"processed *(/ *warning\b.*)?", re.IGNORECASE)
 _FURTHER_ERROR = re.compile(r"[,;/] *(error|failure) *([:=,]|$)", re.IGNORECASE)
 
@@ -98,9 +107,16 @@ class Verdict:
     certificate: x509.Certificate | None = None
 
 
-def build_mdn(message: MessageHeaders, signer: KeyPair | None, *, mic: str | None = None,
-              error: str | None = None, warning: str | None = None, text: str = "",
-              legacy_algorithms: bool = False) -> RawMdn:
+def build_mdn(
+    message: MessageHeaders,
+    signer: KeyPair | None,
+    *,
+    mic: str | None = None,
+    error: str | None = None,
+    warning: str | None = None,
+    text: str = "",
+    legacy_algorithms: bool = False,
+) -> RawMdn:
     """Returns the MDN for a message. It is signed if the sender has requested that and there is a `signer`."""
     request = message.mdn or MdnRequest(signed=False)
     disposition = "processed"
@@ -109,9 +125,13 @@ def build_mdn(message: MessageHeaders, signer: KeyPair | None, *, mic: str | Non
     elif warning:
         disposition += f"/warning: {warning}"
     recipient = f"rfc822; {quote_as2_id(message.as2_to)}"
-    fields = {"Reporting-UA": "raftmft", "Original-Recipient": recipient, "Final-Recipient": recipient,
-              "Original-Message-ID": message.message_id,
-              "Disposition": f"automatic-action/MDN-sent-automatically; {_printable(disposition)}"}
+    fields = {
+        "Reporting-UA": "raftmft",
+        "Original-Recipient": recipient,
+        "Final-Recipient": recipient,
+        "Original-Message-ID": message.message_id,
+        "Disposition": f"automatic-action/MDN-sent-automatically; {_printable(disposition)}",
+    }
     if mic and not error:
         # Some senders compare the MIC as text, so the algorithm is spelled as in their request.
         value, _, algorithm = mic.partition(", ")
@@ -133,12 +153,15 @@ def build_mdn(message: MessageHeaders, signer: KeyPair | None, *, mic: str | Non
 
 def _report(text: str, fields: Headers) -> tuple[dict[str, str], bytes]:
     boundary = mime.new_boundary()
-    parts = {"text/plain": _printable(text).encode() + b"\r\n",
-             "message/disposition-notification": mime.format_head(fields)}
+    parts = {
+        "text/plain": _printable(text).encode() + b"\r\n",
+        "message/disposition-notification": mime.format_head(fields),
+    }
     body = b""
     for content_type, content in parts.items():
-        head = mime.format_head({"Content-Type": content_type,
-                                 "Content-Transfer-Encoding": "7bit" if content.isascii() else "8bit"})
+        head = mime.format_head(
+            {"Content-Type": content_type, "Content-Transfer-Encoding": "7bit" if content.isascii() else "8bit"}
+        )
         body += f"--{boundary}\r\n".encode() + head + content + b"\r\n"
     headers = {"Content-Type": f'multipart/report; report-type=disposition-notification; boundary="{boundary}"'}
     return headers, body + f"--{boundary}--\r\n".encode()
@@ -187,8 +210,14 @@ def parse_mdn(raw: RawMdn) -> Mdn:
     disposition = re.sub(r"(?i)\A(automatic|manual)[^;:]*;", "", fields["disposition"])
     details = [fields.get(name, "") for name in ("error", "failure", "warning")]
     text = " ".join([*details, decode_text(contents.get("text/plain", b""))])
-    return Mdn(parse_message_id(fields, "Original-Message-ID"), _summary(disposition).rstrip("; "),
-               _summary(fields.get("received-content-mic", "")) or None, _summary(text), signed_part, signature)
+    return Mdn(
+        parse_message_id(fields, "Original-Message-ID"),
+        _summary(disposition).rstrip("; "),
+        _summary(fields.get("received-content-mic", "")) or None,
+        _summary(text),
+        signed_part,
+        signature,
+    )
 
 
 def _parts(headers: Headers, body: bytes) -> list[bytes]:
@@ -201,8 +230,9 @@ def _summary(text: str) -> str:
     return clipped(" ".join(text.split()), MAX_TEXT_CHARACTERS)
 
 
-def verify_mdn(mdn: Mdn, certificates: Sequence[x509.Certificate], *,
-               legacy_algorithms: bool = False) -> tuple[x509.Certificate, bytes]:
+def verify_mdn(
+    mdn: Mdn, certificates: Sequence[x509.Certificate], *, legacy_algorithms: bool = False
+) -> tuple[x509.Certificate, bytes]:
     """Returns the signer's certificate and the exact bytes that were signed. Raises As2Error.
 
     Those bytes may differ from the transmitted part in ways that change no field: in their line ends, or, with libas2,
@@ -225,8 +255,16 @@ def verify_mdn(mdn: Mdn, certificates: Sequence[x509.Certificate], *,
         raise
 
 
-def judge_mdn(mdn: Mdn, message_id: str, mic: str, certificates: Sequence[x509.Certificate], *,
-              require_signature: bool = True, require_mic: bool = True, legacy_algorithms: bool = False) -> Verdict:
+def judge_mdn(
+    mdn: Mdn,
+    message_id: str,
+    mic: str,
+    certificates: Sequence[x509.Certificate],
+    *,
+    require_signature: bool = True,
+    require_mic: bool = True,
+    legacy_algorithms: bool = False,
+) -> Verdict:
     """Decides whether the MDN confirms the message with this Message-ID and MIC.
 
     A signature or a MIC that is present must be correct even if it is not required. Many products return no MIC for an
@@ -247,14 +285,21 @@ def judge_mdn(mdn: Mdn, message_id: str, mic: str, certificates: Sequence[x509.C
     warnings = [f"the partner reports {statement}"] if positive[1] else []
     if mdn.mic is None:
         if "duplicate" in mdn.disposition.lower():
-            return Verdict(Outcome.DUPLICATE, "the partner reports a duplicate, but its MDN has no MIC to prove that "
-                                              "it has this file", certificate)
+            return Verdict(
+                Outcome.DUPLICATE,
+                "the partner reports a duplicate, but its MDN has no MIC to prove that it has this file",
+                certificate,
+            )
         warnings.append("the MDN has no MIC, so it does not prove which content the partner received")
         if require_mic:
             return Verdict(Outcome.MISMATCH, "; ".join(warnings), certificate)
     elif _mic_value(mdn.mic) != _mic_value(mic):
-        return Verdict(Outcome.MISMATCH, f"the MDN has the MIC '{mdn.mic}' instead of '{mic}'; check that the partner "
-                                         "uses the same digest and does not convert line ends", certificate)
+        return Verdict(
+            Outcome.MISMATCH,
+            f"the MDN has the MIC '{mdn.mic}' instead of '{mic}'; check that the partner "
+            "uses the same digest and does not convert line ends",
+            certificate,
+        )
     return Verdict(Outcome.CONFIRMED, "; ".join(warnings), certificate)
 
 

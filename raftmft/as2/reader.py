@@ -87,8 +87,9 @@ class MessageReader:
     result: ReceivedMessage
     """Set when `finish` has completed."""
 
-    def __init__(self, http_headers: Headers, keys: Sequence[KeyPair], certificates: Sequence[x509.Certificate],
-                 policy: Policy) -> None:
+    def __init__(
+        self, http_headers: Headers, keys: Sequence[KeyPair], certificates: Sequence[x509.Certificate], policy: Policy
+    ) -> None:
         request = parse_mdn_request(http_headers)
         requested = find_digest(request.algorithms[0]) if request and request.algorithms else None
         name = default_name(http_headers.get("message-id", ""))
@@ -113,8 +114,9 @@ class MessageReader:
         """Yields the remaining pieces, checks that every layer is complete, and verifies the signature."""
         yield from self._entity.push(b"", last=True)
         message = self._message
-        self.result = ReceivedMessage(message.name, message.mic, message.encryption, "compressed" in message.layers,
-                                      message.signed)
+        self.result = ReceivedMessage(
+            message.name, message.mic, message.encryption, "compressed" in message.layers, message.signed
+        )
 
 
 @dataclass(slots=True)
@@ -139,8 +141,10 @@ class _Message:
 
     def add_layer(self, kind: str) -> None:
         if kind in self.layers:
-            raise LimitExceeded(f"the message has more than one {kind} layer; a file that is itself S/MIME must be "
-                                "sent as application/octet-stream")
+            raise LimitExceeded(
+                f"the message has more than one {kind} layer; a file that is itself S/MIME must be "
+                "sent as application/octet-stream"
+            )
         self.layers.add(kind)
 
 
@@ -186,7 +190,7 @@ class _Entity:
     def _read_head(self, data: Buffer, last: bool) -> Buffer:
         """Collects the header block, and returns the rest of `data`."""
         known = len(self._start)
-        self._start += data[:mime.MAX_HEAD_BYTES + 1]
+        self._start += data[: mime.MAX_HEAD_BYTES + 1]
         size = mime.head_size(self._start, max(0, known - 2))
         if size is None:
             if not last:
@@ -196,7 +200,7 @@ class _Entity:
             size = len(self._start)  # a part without a body needs no blank line
         self.head = bytes(self._start[:size])
         self.headers = mime.parse_head(self.head)
-        return memoryview(data)[size - known:]
+        return memoryview(data)[size - known :]
 
     def _open_body(self, headers: Headers) -> _Layer:
         message = self._message
@@ -225,8 +229,9 @@ class _Payload:
 
     def __init__(self, message: _Message) -> None:
         if "enveloped" not in message.layers and not message.policy.allow_unencrypted:
-            raise As2Error("the message is not encrypted, but this partner must encrypt",
-                           Modifier.INSUFFICIENT_SECURITY)
+            raise As2Error(
+                "the message is not encrypted, but this partner must encrypt", Modifier.INSUFFICIENT_SECURITY
+            )
         if "signed" not in message.layers and not message.policy.allow_unsigned:
             raise As2Error("the message is not signed, but this partner must sign", Modifier.INSUFFICIENT_SECURITY)
         self._policy = message.policy
@@ -272,18 +277,28 @@ class _SignedEntity:
         if entity.headers is not None and not had_headers:
             encoding = mime.transfer_encoding(entity.headers)
             # Where line ends are syntax, someone could change them to hide signed headers or content.
-            has_syntax = (encoding == "quoted-printable" or mime.media_type(entity.headers).startswith("multipart/")
-                          or re.search(rb"\r(?!\n)", entity.head))
+            has_syntax = (
+                encoding == "quoted-printable"
+                or mime.media_type(entity.headers).startswith("multipart/")
+                or re.search(rb"\r(?!\n)", entity.head)
+            )
             self._verifier.may_be_text = encoding != "binary" and not has_syntax
             self._verifier.is_declared_text = encoding in ("7bit", "8bit")
         self._verifier.update(data)
 
     def verify(self, signature: Signature) -> None:
         message = self._message
-        signer, message.mic, canonical = self._verifier.verify(signature, message.certificates,
-                                                               message.policy.legacy_algorithms)
-        message.signed = SignedPart(self._entity.head, signature.der, signer.certificate, signer.digest.name,
-                                    self._entity.body_is_payload, canonical)
+        signer, message.mic, canonical = self._verifier.verify(
+            signature, message.certificates, message.policy.legacy_algorithms
+        )
+        message.signed = SignedPart(
+            self._entity.head,
+            signature.der,
+            signer.certificate,
+            signer.digest.name,
+            self._entity.body_is_payload,
+            canonical,
+        )
 
 
 class _MultipartSigned:
@@ -311,7 +326,7 @@ class _MultipartSigned:
                 raise As2Error("the message is multipart/signed, but has no signature", Modifier.AUTHENTICATION_FAILED)
             part = bytes(self._signature_part)
             if self._strict:
-                _require_text(part[:mime.head_size(part)])
+                _require_text(part[: mime.head_size(part)])
             self._content.verify(Signature(signature_in(part)))
 
 
@@ -330,7 +345,7 @@ class _Cms:
             if len(data) < ber.KIND_BYTES and not last:
                 self._start = data
                 return
-            self._decoder = self._open_decoder(data[:ber.KIND_BYTES])
+            self._decoder = self._open_decoder(data[: ber.KIND_BYTES])
         try:
             yield from self._decode(self._decoder, data, last)
         except As2Error:
@@ -341,8 +356,11 @@ class _Cms:
     def _decode(self, decoder: ber.Decoder, data: Buffer, last: bool) -> Iterator[Piece]:
         for piece in decoder.feed(data):
             if self._content is None:
-                self._content = (_SignedEntity(self._message, decoder.digests) if isinstance(decoder, OpaqueReader)
-                                 else _Entity(self._message))
+                self._content = (
+                    _SignedEntity(self._message, decoder.digests)
+                    if isinstance(decoder, OpaqueReader)
+                    else _Entity(self._message)
+                )
             yield from self._content.push(piece, last=False)
         if not last:
             return

@@ -33,18 +33,33 @@ MAX_SIGNERS = 8
 def sign(digest_value: bytes, digest: Digest, key_pair: KeyPair, now: datetime) -> bytes:
     """Returns a detached signature in DER. It has only the attributes that every product accepts."""
     values = {CONTENT_TYPE: ber.DATA, SIGNING_TIME: _time(now), MESSAGE_DIGEST: ber.element(ber.OCTETS, digest_value)}
-    attributes = sorted(ber.element(ber.SEQUENCE, structures.encode_oid(oid), ber.element(ber.SET, value))
-                        for oid, value in values.items())
+    attributes = sorted(
+        ber.element(ber.SEQUENCE, structures.encode_oid(oid), ber.element(ber.SET, value))
+        for oid, value in values.items()
+    )
     assert isinstance(key_pair.key, rsa.RSAPrivateKey)  # an identity accepts no other key
     value = key_pair.key.sign(ber.element(ber.SET, *attributes), padding.PKCS1v15(), digest.algorithm())
     algorithm = Algorithm(RSA, structures.NO_PARAMETERS)
     version = structures.encode_integer(1)
     digest_algorithm = Algorithm(digest.oid, structures.NO_PARAMETERS if digest.legacy else b"").encode()
-    signer = ber.element(ber.SEQUENCE, version, structures.issuer_and_serial(key_pair.certificate), digest_algorithm,
-                         ber.element(ber.CONTEXT_0, *attributes), algorithm.encode(), ber.element(ber.OCTETS, value))
+    signer = ber.element(
+        ber.SEQUENCE,
+        version,
+        structures.issuer_and_serial(key_pair.certificate),
+        digest_algorithm,
+        ber.element(ber.CONTEXT_0, *attributes),
+        algorithm.encode(),
+        ber.element(ber.OCTETS, value),
+    )
     certificates = ber.element(ber.CONTEXT_0, key_pair.certificate.public_bytes(Encoding.DER))
-    return ber.content_info(ber.SIGNED, version, ber.element(ber.SET, digest_algorithm),
-                            ber.element(ber.SEQUENCE, ber.DATA), certificates, ber.element(ber.SET, signer))
+    return ber.content_info(
+        ber.SIGNED,
+        version,
+        ber.element(ber.SET, digest_algorithm),
+        ber.element(ber.SEQUENCE, ber.DATA),
+        certificates,
+        ber.element(ber.SET, signer),
+    )
 
 
 def _time(now: datetime) -> bytes:
@@ -77,8 +92,10 @@ class SignerInfo:
             raise _unauthentic(f"uses the unsupported digest {self.digest_oid}: ask the partner to use sha256")
         check_allowed(digest, allow_legacy)
         if digest.name not in values:
-            raise _unauthentic(f"uses {digest.name}, but the message announces another digest: ask the partner to "
-                               "correct the micalg parameter")
+            raise _unauthentic(
+                f"uses {digest.name}, but the message announces another digest: ask the partner to "
+                "correct the micalg parameter"
+            )
         if self.attributes is None:
             intact = self._covers(values[digest.name], digest, certificate)
         elif self._covers(digest.new(self.attributes).digest(), digest, certificate):
@@ -87,11 +104,16 @@ class SignerInfo:
                 raise Malformed("it was made for another content type")
             intact = attributes.get(MESSAGE_DIGEST) == [ber.element(ber.OCTETS, values[digest.name])]
         else:
-            raise _unauthentic(f"was not made with the key of the partner's certificate ({self.identifier}): compare "
-                               "the certificate's fingerprint with the partner")
+            raise _unauthentic(
+                f"was not made with the key of the partner's certificate ({self.identifier}): compare "
+                "the certificate's fingerprint with the partner"
+            )
         if not intact:
-            raise As2Error("the content does not match its signature: ask the partner to send it in binary, without "
-                           "converting line ends", Modifier.INTEGRITY_CHECK_FAILED)
+            raise As2Error(
+                "the content does not match its signature: ask the partner to send it in binary, without "
+                "converting line ends",
+                Modifier.INTEGRITY_CHECK_FAILED,
+            )
         return Signer(certificate, digest)
 
     def _covers(self, digest_value: bytes, digest: Digest, certificate: x509.Certificate) -> bool:
@@ -128,8 +150,11 @@ class Signature:
 
     def __init__(self, der: bytes) -> None:
         if len(der) > MAX_SIGNATURE_BYTES:
-            raise LimitExceeded(f"the signature is larger than {MAX_SIGNATURE_BYTES >> 10} KiB: ask the partner to "
-                                "include fewer certificates", Modifier.AUTHENTICATION_FAILED)
+            raise LimitExceeded(
+                f"the signature is larger than {MAX_SIGNATURE_BYTES >> 10} KiB: ask the partner to "
+                "include fewer certificates",
+                Modifier.AUTHENTICATION_FAILED,
+            )
         reader = OpaqueReader()
         for _ in reader.feed(der):
             pass  # A copy of the content in the signature is ignored: only the caller's digest is verified.
@@ -138,8 +163,9 @@ class Signature:
         self._signers = reader.signers
         self.digests = _known_digests([signer.digest_oid for signer in self._signers])
 
-    def verify(self, values: Mapping[str, bytes], certificates: Sequence[x509.Certificate],
-               allow_legacy: bool = False) -> Signer:
+    def verify(
+        self, values: Mapping[str, bytes], certificates: Sequence[x509.Certificate], allow_legacy: bool = False
+    ) -> Signer:
         """Returns the first of `certificates` that signed the content, whose digests are in `values` by name.
 
         The error has INTEGRITY_CHECK_FAILED if the signature may be valid for other content.
@@ -156,8 +182,10 @@ class Signature:
                     errors.append(error)
         if errors:
             raise max(errors, key=lambda error: error.modifier is Modifier.INTEGRITY_CHECK_FAILED)
-        raise _unauthentic(f"was made with a certificate ({self._signers[0].identifier}) that is not among the "
-                           "partner's, or has expired: ask the partner for its signing certificate, and add it")
+        raise _unauthentic(
+            f"was made with a certificate ({self._signers[0].identifier}) that is not among the "
+            "partner's, or has expired: ask the partner for its signing certificate, and add it"
+        )
 
 
 class OpaqueReader(ber.Decoder):
@@ -196,8 +224,13 @@ class OpaqueReader(ber.Decoder):
         yield from reader.leave()
         version = 3 if any(signer.identifier.serial is None for signer in self.signers) else 1
         self._detached = ber.content_info(
-            ber.SIGNED, structures.encode_integer(version), ber.element(ber.SET, *algorithms),
-            ber.element(ber.SEQUENCE, ber.DATA), *certificates, ber.element(ber.SET, *signers))
+            ber.SIGNED,
+            structures.encode_integer(version),
+            ber.element(ber.SET, *algorithms),
+            ber.element(ber.SEQUENCE, ber.DATA),
+            *certificates,
+            ber.element(ber.SET, *signers),
+        )
 
 
 def _signer_info(fields: list[bytes]) -> SignerInfo:
@@ -209,5 +242,10 @@ def _signer_info(fields: list[bytes]) -> SignerInfo:
             attributes = None
         case _:
             raise Malformed("invalid SignerInfo")
-    return SignerInfo(CertificateId.decode(identifier), Algorithm.decode(digest).oid, attributes,
-                      Algorithm.decode(algorithm), structures.decode_octets(value))
+    return SignerInfo(
+        CertificateId.decode(identifier),
+        Algorithm.decode(digest).oid,
+        attributes,
+        Algorithm.decode(algorithm),
+        structures.decode_octets(value),
+    )

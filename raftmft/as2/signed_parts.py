@@ -37,15 +37,21 @@ class SignedFrame:
     def __init__(self, digest: Digest) -> None:
         boundary = new_boundary()
         self._delimiter = f"--{boundary}".encode()
-        self.headers = {"Content-Type": 'multipart/signed; protocol="application/pkcs7-signature"; '
-                                        f'micalg={digest.micalg}; boundary="{boundary}"'}
+        self.headers = {
+            "Content-Type": 'multipart/signed; protocol="application/pkcs7-signature"; '
+            f'micalg={digest.micalg}; boundary="{boundary}"'
+        }
         self.opening = self._delimiter + b"\r\n"
 
     def closing(self, signature: bytes) -> bytes:
         """Returns everything that follows the signed part."""
-        head = format_head({"Content-Type": "application/pkcs7-signature; name=smime.p7s",
-                            "Content-Transfer-Encoding": "base64",
-                            "Content-Disposition": "attachment; filename=smime.p7s"})
+        head = format_head(
+            {
+                "Content-Type": "application/pkcs7-signature; name=smime.p7s",
+                "Content-Transfer-Encoding": "base64",
+                "Content-Disposition": "attachment; filename=smime.p7s",
+            }
+        )
         return b"\r\n" + self.opening + head + base64_lines(signature) + self._delimiter + b"--\r\n"
 
 
@@ -77,9 +83,11 @@ class PartVerifier:
             self._start(self._expected)
             self._hash(data)
 
-    def verify(self, signature: Signature, certificates: Sequence[x509.Certificate],
-               allow_legacy: bool) -> tuple[Signer, str, bool]:
+    def verify(
+        self, signature: Signature, certificates: Sequence[x509.Certificate], allow_legacy: bool
+    ) -> tuple[Signer, str, bool]:
         """Returns the signer, the MIC, and whether the canonical form was signed. Raises As2Error."""
+
         def check(hashes: dict[str, Hash]) -> tuple[Signer, str, bool]:
             values = {name: state.digest() for name, state in hashes.items()}
             signer = signature.verify(values, certificates, allow_legacy=allow_legacy)

@@ -61,9 +61,11 @@ class MessageWriter:
         self._layers: list[_Layer] = []
         self._file_bytes = self._deflated_bytes = self._unsent_bytes = 0
         self._file_encoder = Base64Encoder()
-        self._headers = {"Content-Type": content_type,
-                         "Content-Transfer-Encoding": "base64" if protection.base64 else "binary",
-                         "Content-Disposition": content_disposition(name)}
+        self._headers = {
+            "Content-Type": content_type,
+            "Content-Transfer-Encoding": "base64" if protection.base64 else "binary",
+            "Content-Disposition": content_disposition(name),
+        }
         in_cms = protection.compress or protection.cipher
         self._head = format_head(self._headers) if protection.signer or in_cms else b""
         names_digest = protection.signer or (message.mdn and message.mdn.signed)
@@ -149,8 +151,10 @@ class MessageWriter:
         if message.mdn:
             headers["Disposition-Notification-To"] = "as2@raftmft.invalid"  # required, but never used as an address
             if message.mdn.signed:
-                headers["Disposition-Notification-Options"] = ("signed-receipt-protocol=optional, pkcs7-signature; "
-                                                               f"signed-receipt-micalg=optional, {self._digest.micalg}")
+                headers["Disposition-Notification-Options"] = (
+                    "signed-receipt-protocol=optional, pkcs7-signature; "
+                    f"signed-receipt-micalg=optional, {self._digest.micalg}"
+                )
             if message.mdn.url:
                 headers["Receipt-Delivery-Option"] = message.mdn.url
         return headers
@@ -169,8 +173,11 @@ class MessageWriter:
 
 
 def _cms_headers(smime_type: str, name: str) -> dict[str, str]:
-    return {"Content-Type": f"application/pkcs7-mime; smime-type={smime_type}; name={name}",
-            "Content-Transfer-Encoding": "binary", "Content-Disposition": content_disposition(name)}
+    return {
+        "Content-Type": f"application/pkcs7-mime; smime-type={smime_type}; name={name}",
+        "Content-Transfer-Encoding": "binary",
+        "Content-Disposition": content_disposition(name),
+    }
 
 
 class _Layer(Protocol):

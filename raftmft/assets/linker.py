@@ -12,11 +12,14 @@ import re
 from collections.abc import Mapping
 
 _NAME = r"[\w$]+"
-_STATEMENT = re.compile(rf"""^(?:
+_STATEMENT = re.compile(
+    rf"""^(?:
       import[ ](?:\{{(?P<imported>[^}}]*)\}}|\*[ ]as[ ](?P<namespace>{_NAME}))[ ]from[ ]"(?P<source>[^"]+)";
     | export[ ](?:\{{(?P<listed>[^}}]*)\}}|\*(?=[ ]from))(?:[ ]from[ ]"(?P<origin>[^"]+)")?;
     | export[ ](?=(?:const|class|(?:async[ ])?function\*?)[ ](?P<declared>{_NAME}|[\[{{][\w$,\s]+[\]}}]))
-)""", re.MULTILINE | re.VERBOSE)
+)""",
+    re.MULTILINE | re.VERBOSE,
+)
 _UNSUPPORTED = re.compile(r"^(?:import|export)\b.*|\bimport(?:\(|\.meta).*", re.MULTILINE)
 
 

@@ -17,8 +17,13 @@ PACKAGE = Path(__file__).parents[1]
 STARTUP = PACKAGE / "web" / "startup"
 BUNDLE = "bundle.js"
 """Pages of every version ask for this name, so it must never change."""
-MEDIA_TYPES = {".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8",
-               ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml", ".txt": "text/plain; charset=utf-8"}
+MEDIA_TYPES = {
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".css": "text/css; charset=utf-8",
+    ".svg": "image/svg+xml",
+    ".txt": "text/plain; charset=utf-8",
+}
 _STYLE = re.compile(r' *<link rel="stylesheet" href="/static/([^"]+)">\n')
 _LIBRARY = re.compile(r' *<script defer src="/static/([^"]+)"></script>\n')
 _ENTRY = '<script type="module" src="/static/main.js"></script>'
@@ -59,8 +64,11 @@ def is_cached(request_headers: Mapping[str, str], etag: str) -> bool:
 
 def read_sources(folder: Path, prefix: str = "") -> dict[str, bytes]:
     """Returns the content of the source files below a folder, by `prefix` and their relative path."""
-    return {prefix + path.relative_to(folder).as_posix(): path.read_bytes()
-            for path in folder.rglob("*") if path.suffix in MEDIA_TYPES}
+    return {
+        prefix + path.relative_to(folder).as_posix(): path.read_bytes()
+        for path in folder.rglob("*")
+        if path.suffix in MEDIA_TYPES
+    }
 
 
 def build_site(name: str, sources: Mapping[str, bytes], policy: str) -> Site:
@@ -99,11 +107,17 @@ def _page(template: str, loader: str, policy: str) -> Asset:
 def _bundle(name: str, template: str, sources: Mapping[str, bytes], prepare: str) -> str:
     styles = [sources[path].decode() for path in _STYLE.findall(template)]
     libraries = [_SOURCE_MAP.sub("", sources[path].decode()) + ";" for path in _LIBRARY.findall(template)]
-    return "\n".join([
-        "export const $modules = {};",
-        f"{{\n{prepare}preparePage({json.dumps(name)}, {json.dumps(styles)});\n}}",
-        # The libraries are classic scripts, in which `this` is the window.
-        "(function () {", *libraries, link(sources, "main.js"), "}).call(globalThis);\n"])
+    return "\n".join(
+        [
+            "export const $modules = {};",
+            f"{{\n{prepare}preparePage({json.dumps(name)}, {json.dumps(styles)});\n}}",
+            # The libraries are classic scripts, in which `this` is the window.
+            "(function () {",
+            *libraries,
+            link(sources, "main.js"),
+            "}).call(globalThis);\n",
+        ]
+    )
 
 
 def _stub(path: str, exports: list[str], startup: Mapping[str, str]) -> str:
@@ -114,5 +128,13 @@ def _stub(path: str, exports: list[str], startup: Mapping[str, str]) -> str:
 
 
 def _asset(path: str, body: bytes, headers: Mapping[str, str] | None = None, compressed: Asset | None = None) -> Asset:
-    return Asset(body, {"content-type": MEDIA_TYPES[Path(path).suffix], "cache-control": "no-cache",
-                        "etag": f'"{hashlib.sha256(body).hexdigest()[:24]}"', **(headers or {})}, compressed)
+    return Asset(
+        body,
+        {
+            "content-type": MEDIA_TYPES[Path(path).suffix],
+            "cache-control": "no-cache",
+            "etag": f'"{hashlib.sha256(body).hexdigest()[:24]}"',
+            **(headers or {}),
+        },
+        compressed,
+    )

@@ -22,7 +22,7 @@ _VERDICTS = {
     GENERATOR: "The load generator is the limit, so the cluster can do more. Run it on several hosts at once.",
     HOST: "The CPUs of {member}'s host are the limit. Add cores or nodes.",
     GENERATOR_HOST: "The CPUs of this host are the limit, so the cluster can do more. Run the benchmark on a larger "
-                    "host, or on several at once.",
+    "host, or on several at once.",
     DISK: "The writes and syncs of {member}'s disk are probably the limit. Use a faster disk.",
     LATENCY: "No process, host or disk is saturated, so latency or the network is the limit. Try more --sessions.",
     UNKNOWN: "The limit is unknown, because some members did not report their usage.",
@@ -54,14 +54,26 @@ class Resource:
 
 def analyze(first: Sample, last: Sample, files_per_s: float, member_count: int, leader: str) -> dict[str, Any]:
     """Returns the keys `usage`, `busiest_process` and `bottleneck` of the result document."""
-    resources = [Resource(kind, member, round(utilization, 3))
-                 for kind, member, utilization in _utilizations(first, last) if utilization is not None]
+    resources = [
+        Resource(kind, member, round(utilization, 3))
+        for kind, member, utilization in _utilizations(first, last)
+        if utilization is not None
+    ]
     process = _busiest(resources, (NODE, WORKER))
-    busiest_process = None if process is None else {
-        **asdict(process), "is_leader": process.member == leader,
-        "cpu_ms_per_file": round(1e3 * process.utilization / files_per_s, 3) if files_per_s else None}
-    return {"usage": [asdict(resource) for resource in resources], "busiest_process": busiest_process,
-            "bottleneck": _verdict(resources, member_count)}
+    busiest_process = (
+        None
+        if process is None
+        else {
+            **asdict(process),
+            "is_leader": process.member == leader,
+            "cpu_ms_per_file": round(1e3 * process.utilization / files_per_s, 3) if files_per_s else None,
+        }
+    )
+    return {
+        "usage": [asdict(resource) for resource in resources],
+        "busiest_process": busiest_process,
+        "bottleneck": _verdict(resources, member_count),
+    }
 
 
 def _verdict(resources: list[Resource], member_count: int) -> dict[str, str]:
@@ -78,8 +90,11 @@ def _verdict(resources: list[Resource], member_count: int) -> dict[str, str]:
 
 
 def _busiest(resources: list[Resource], kinds: Sequence[str]) -> Resource | None:
-    return max((resource for resource in resources if resource.kind in kinds),
-               key=lambda resource: resource.utilization, default=None)
+    return max(
+        (resource for resource in resources if resource.kind in kinds),
+        key=lambda resource: resource.utilization,
+        default=None,
+    )
 
 
 def _utilizations(first: Sample, last: Sample) -> Iterator[tuple[str, str, float | None]]:
@@ -107,8 +122,9 @@ def _of_member(first: Mapping[str, Any], last: Mapping[str, Any]) -> Iterator[tu
     yield DISK, name, _highest_rate(disks(first), disks(last), elapsed_s)
 
 
-def _highest_rate(first: Mapping[Any, float | None], last: Mapping[Any, float | None],
-                  elapsed_s: float) -> float | None:
+def _highest_rate(
+    first: Mapping[Any, float | None], last: Mapping[Any, float | None], elapsed_s: float
+) -> float | None:
     rates = (_rate(first.get(key), counter, elapsed_s) for key, counter in last.items())
     return max((rate for rate in rates if rate is not None), default=None)
 

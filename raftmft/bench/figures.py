@@ -94,29 +94,39 @@ class Figures:
         """Returns a progress line."""
         up, down = self.seconds.get(int(self.elapsed_s) - 1, (0, 0))
         files = sum(row.puts + row.gets for row in self.members.values())
-        return (f"{self.elapsed_s:.0f} s, {up / 1e6:.0f} MB/s up, {down / 1e6:.0f} MB/s down, {files} files, "
-                f"{sum(self.errors.values())} errors")
+        return (
+            f"{self.elapsed_s:.0f} s, {up / 1e6:.0f} MB/s up, {down / 1e6:.0f} MB/s down, {files} files, "
+            f"{sum(self.errors.values())} errors"
+        )
 
     def document(self) -> dict[str, Any]:
         """Returns the result document."""
         elapsed, rows = max(self.elapsed_s, 1e-9), self.members.values()
 
         def rates(up: int, down: int, puts: int, gets: int) -> dict[str, float]:
-            return {"up_mb_s": round(up / 1e6 / elapsed, 2), "down_mb_s": round(down / 1e6 / elapsed, 2),
-                    "puts_s": round(puts / elapsed, 2), "gets_s": round(gets / elapsed, 2)}
+            return {
+                "up_mb_s": round(up / 1e6 / elapsed, 2),
+                "down_mb_s": round(down / 1e6 / elapsed, 2),
+                "puts_s": round(puts / elapsed, 2),
+                "gets_s": round(gets / elapsed, 2),
+            }
 
         gb = sum(row.up + row.down for row in rows) / 1e9
         return {
             "seconds": round(elapsed, 1),
-            **rates(sum(r.up for r in rows), sum(r.down for r in rows), sum(r.puts for r in rows),
-                    sum(r.gets for r in rows)),
+            **rates(
+                sum(r.up for r in rows), sum(r.down for r in rows), sum(r.puts for r in rows), sum(r.gets for r in rows)
+            ),
             **({"cpu_s_per_gb": round(self._used_s / gb, 1)} if self._used_s and gb else {}),
             "sessions_at_start": self._sessions_at_start,
             "unfinished": {"puts": self._unfinished["put"], "gets": self._unfinished["get"]},
             "errors": dict(self.errors),
-            "members": [{"name": name, "sessions": row.sessions, **rates(row.up, row.down, row.puts, row.gets)}
-                        for name, row in sorted(self.members.items())],
+            "members": [
+                {"name": name, "sessions": row.sessions, **rates(row.up, row.down, row.puts, row.gets)}
+                for name, row in sorted(self.members.items())
+            ],
             "latency_ms": {name: found.told() for name, found in self.latencies.items() if found.count},
-            "each_second_mb": [[round(size / 1e6, 1) for size in self.seconds.get(second, (0, 0))]
-                               for second in range(int(elapsed))],
+            "each_second_mb": [
+                [round(size / 1e6, 1) for size in self.seconds.get(second, (0, 0))] for second in range(int(elapsed))
+            ],
         }

@@ -29,8 +29,9 @@ class Mix:
         for part in parts:
             size, _, weight = part.partition(":")
             if weight and not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MAX_WEIGHT):
-                raise ValueError(f"{weight!r} is not a valid weight: give a whole number from 1 to {MAX_WEIGHT}, as in "
-                                 f"{DEFAULT}")
+                raise ValueError(
+                    f"{weight!r} is not a valid weight: give a whole number from 1 to {MAX_WEIGHT}, as in {DEFAULT}"
+                )
             sizes.append(size_of(size))
             weights.append(int(weight or 1))
         if max(sizes) > MAX_FILE_SIZE:

@@ -167,11 +167,14 @@ class Load:
                 return await self._with_any(self._remove_all)
             except RaftmftError as error:
                 if not attempts_left or isinstance(error, SessionLost):
-                    raise RaftmftError("the uploaded files could not be removed; delete the directory "
-                                       f"{self._plan.folder} manually: {error}") from None
+                    raise RaftmftError(
+                        "the uploaded files could not be removed; delete the directory "
+                        f"{self._plan.folder} manually: {error}"
+                    ) from None
 
     async def _remove_all(self, session: Session) -> None:
         """Removes the files, with the help of further sessions if there are many, and then the directory."""
+
         async def remove_files(remover: Session) -> None:
             while left:
                 path = left.pop()

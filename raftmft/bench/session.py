@@ -66,8 +66,12 @@ class Session:
         """Opens a session with this ssh command line."""
         began = time.perf_counter()
         process = await asyncio.create_subprocess_exec(
-            *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
-            limit=2 * MAX_REPLY)
+            *command,
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            limit=2 * MAX_REPLY,
+        )
         self = cls(process, took)
         try:
             async with asyncio.timeout(START_LIMIT_S):
@@ -126,8 +130,13 @@ class Session:
             while offset < size and len(sent) < UNDER_WAY:
                 length = min(PIECE, size - offset)
                 head = b"" if offset % CHUNK_SIZE else stamp if not offset else self._stamp()
-                self._send(packets.WRITE, _text(handle), struct.pack(">QI", offset, length), head[:length],
-                           memoryview(_BYTES)[len(head) : length])
+                self._send(
+                    packets.WRITE,
+                    _text(handle),
+                    struct.pack(">QI", offset, length),
+                    head[:length],
+                    memoryview(_BYTES)[len(head) : length],
+                )
                 sent.append((time.perf_counter(), length))
                 offset += length
             await self._stdin.drain()

@@ -69,7 +69,7 @@ class ForkServer:
                     packet, descriptors, _, _ = socket.recv_fds(self._requests, MAX_PACKET_BYTES, MAX_DESCRIPTORS)
                     if not packet:
                         return
-                    self._start(Request(*link.decode(packet[link.LENGTH.size:])), descriptors)
+                    self._start(Request(*link.decode(packet[link.LENGTH.size :])), descriptors)
         finally:
             for lifeline in self._children.keys() - self._killed.keys():
                 self._kill(lifeline)

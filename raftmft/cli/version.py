@@ -21,5 +21,8 @@ def version(output: str) -> None:
     """
     level, python = levels.CURRENT.newest, platform.python_version()
     build = build_name()
-    say(output, {"version": __version__, "feature_level": level, "python": python, "build": build},
-        f"raftmft {__version__}, feature level {level} (Python {python}{f', build {build}' if build else ''})")
+    say(
+        output,
+        {"version": __version__, "feature_level": level, "python": python, "build": build},
+        f"raftmft {__version__}, feature level {level} (Python {python}{f', build {build}' if build else ''})",
+    )

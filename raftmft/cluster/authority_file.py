@@ -19,8 +19,13 @@ _PLAIN, _FORMER, _CROSS = b" CERTIFICATE-----", b" RAFTMFT FORMER CA-----", b" R
 
 def encode(for_clients: Iterable[bytes], former: Iterable[bytes], crosses: Iterable[bytes]) -> bytes:
     """Returns the file's content. Each argument has PEM certificates, newest first."""
-    return b"".join([*for_clients, *(one.replace(_PLAIN, _FORMER) for one in former),
-                     *(one.replace(_PLAIN, _CROSS) for one in crosses)])
+    return b"".join(
+        [
+            *for_clients,
+            *(one.replace(_PLAIN, _FORMER) for one in former),
+            *(one.replace(_PLAIN, _CROSS) for one in crosses),
+        ]
+    )
 
 
 def trusted(content: bytes) -> list[x509.Certificate]:
@@ -54,5 +59,7 @@ def is_issued_by(certificate: x509.Certificate, authorities: Iterable[x509.Certi
 
 
 def _blocks(content: bytes, label: bytes) -> list[x509.Certificate]:
-    return [x509.load_pem_x509_certificate(block.replace(label, _PLAIN))
-            for block in re.findall(b"-----BEGIN%b[^-]*-----END%b" % (label, label), content)]
+    return [
+        x509.load_pem_x509_certificate(block.replace(label, _PLAIN))
+        for block in re.findall(b"-----BEGIN%b[^-]*-----END%b" % (label, label), content)
+    ]

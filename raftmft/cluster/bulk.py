@@ -57,7 +57,10 @@ Request = peer.Put | peer.Get | peer.GetMany
 OnResult = Callable[[str, str], None]
 """Called with the member and "" if the chunk is durable there, or a one-line reason if it is not."""
 _RESPONSES: dict[type, tuple[type, ...]] = {
-    peer.Put: (peer.Ack, peer.Passed), peer.Get: (peer.Found,), peer.GetMany: (peer.Found, peer.Ack)}
+    peer.Put: (peer.Ack, peer.Passed),
+    peer.Get: (peer.Found,),
+    peer.GetMany: (peer.Found, peer.Ack),
+}
 
 
 class PutRefused(RaftmftError):
@@ -72,10 +75,15 @@ class BulkPool:
     `window_bytes(member)` is Line.window_bytes.
     """
 
-    def __init__(self, dial: Callable[[str], Awaitable[TlsStream]],
-                 is_link_broken: Callable[[str], bool] = lambda member: False, *,
-                 progress_limit_s: float = PROGRESS_LIMIT_S, progress_look_s: float = PROGRESS_LOOK_S,
-                 window_bytes: Callable[[str], int] = lambda member: 0) -> None:
+    def __init__(
+        self,
+        dial: Callable[[str], Awaitable[TlsStream]],
+        is_link_broken: Callable[[str], bool] = lambda member: False,
+        *,
+        progress_limit_s: float = PROGRESS_LIMIT_S,
+        progress_look_s: float = PROGRESS_LOOK_S,
+        window_bytes: Callable[[str], int] = lambda member: 0,
+    ) -> None:
         self._window_bytes = window_bytes
         self._dial, self._is_link_broken = dial, is_link_broken
         self.progress_limit_s, self.progress_look_s = progress_limit_s, progress_look_s
@@ -148,8 +156,9 @@ class BulkPool:
         known = self._peers.get(member)
         return sum(connection.trickled_bytes for connection in known.connections) if known else 0
 
-    async def _ask(self, member: str, message: Request, body: Buffer, cost: int,
-                   on_result: OnResult = lambda member, refusal: None) -> bytearray:
+    async def _ask(
+        self, member: str, message: Request, body: Buffer, cost: int, on_result: OnResult = lambda member, refusal: None
+    ) -> bytearray:
         known = self._peers.setdefault(member, _Peer())
         cost += REQUEST_COST_BYTES
         await known.budget.take(cost)
@@ -210,7 +219,8 @@ class _Peer:
         usable = [c for c in self.connections if c.usable]
         least = min(usable, key=lambda c: c.waiting_bytes, default=None)
         return least, least is not None and (
-            len(usable) >= CONNECTIONS_PER_PEER or least.waiting_bytes <= SECOND_CONNECTION_BYTES)
+            len(usable) >= CONNECTIONS_PER_PEER or least.waiting_bytes <= SECOND_CONNECTION_BYTES
+        )
 
 
 class _Request:
@@ -218,8 +228,9 @@ class _Request:
 
     __slots__ = ("body", "done", "error", "on_result", "release", "responses", "size", "waits_for")
 
-    def __init__(self, member: str, message: Request, size: int, release: Callable[[], None],
-                 on_result: OnResult) -> None:
+    def __init__(
+        self, member: str, message: Request, size: int, release: Callable[[], None], on_result: OnResult
+    ) -> None:
         self.size, self.release, self.on_result = size, release, on_result
         self.responses = _RESPONSES[type(message)]
         self.waits_for = {member, *message.then} if isinstance(message, peer.Put) else {member}
@@ -247,8 +258,9 @@ class _Request:
 class _Connection:
     """A bulk connection that this member dialed."""
 
-    def __init__(self, member: str, stream: TlsStream, limit_s: float, look_s: float,
-                 window_bytes: Callable[[str], int]) -> None:
+    def __init__(
+        self, member: str, stream: TlsStream, limit_s: float, look_s: float, window_bytes: Callable[[str], int]
+    ) -> None:
         self.member, self._stream = member, stream
         self.limit_s, self.look_s = limit_s, look_s
         self._requests: dict[int, _Request] = {}
@@ -272,8 +284,7 @@ class _Connection:
     def usable(self) -> bool:
         return not self._failed and not self._is_outgrown and self._stream.moved_bytes < RETIRE_BYTES
 
-    def start(self, message: Request, body: Buffer, release: Callable[[], None],
-              on_result: OnResult) -> _Request:
+    def start(self, message: Request, body: Buffer, release: Callable[[], None], on_result: OnResult) -> _Request:
         if self._failed:
             raise PeerUnreachable(f"the connection to {self.member} broke")
         seq, self._next_seq = self._next_seq, self._next_seq + 1
@@ -313,9 +324,13 @@ class _Connection:
         self._queue.clear()
         requests, self._requests = self._requests, {}
         if requests:
-            log.info("bulk connection to %s failed with %d requests in progress: %s",
-                     self.member, len(requests), reason,
-                     extra=fields(member=self.member, count=len(requests), reason=reason))
+            log.info(
+                "bulk connection to %s failed with %d requests in progress: %s",
+                self.member,
+                len(requests),
+                reason,
+                extra=fields(member=self.member, count=len(requests), reason=reason),
+            )
         for request in requests.values():
             request.fail(self.member, PeerUnreachable(f"the connection to {self.member} broke: {reason}"))
 
@@ -363,16 +378,20 @@ class _Connection:
         while await stream.receive_exactly_into(prefix):
             header_length, body_length = peer.bulk_lengths(prefix)
             header, body = bytearray(header_length), bytearray(body_length)
-            if not (await stream.receive_exactly_into(memoryview(header))
-                    and (not body or await self._receive_body(body))):
+            if not (
+                await stream.receive_exactly_into(memoryview(header)) and (not body or await self._receive_body(body))
+            ):
                 raise FrameError("the peer closed the connection in the middle of a response")
             message = peer.decode_bulk(header, body_length)
             request = self._requests.get(message.seq)
             member = message.member if isinstance(message, peer.Passed) else self.member
-            if request is None or member not in request.waits_for or (
-                    member == self.member) is isinstance(message, peer.Passed) or (
-                    type(message) not in request.responses) or (
-                    not isinstance(message, peer.Ack | peer.Found | peer.Passed)):
+            if (
+                request is None
+                or member not in request.waits_for
+                or (member == self.member) is isinstance(message, peer.Passed)
+                or (type(message) not in request.responses)
+                or (not isinstance(message, peer.Ack | peer.Found | peer.Passed))
+            ):
                 raise FrameError(f"{self.member} sent an invalid response")
             if member == self.member:
                 self._unanswered -= 1

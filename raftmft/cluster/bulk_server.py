@@ -45,9 +45,15 @@ class BulkServer:
     deduplicated (`dedup.scope`). Without `forwarding`, chunks are not forwarded.
     """
 
-    def __init__(self, local_chunks: LocalChunks, *, on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
-                 other: Callable[[bytes], Awaitable[bytes | None]] | None = None,
-                 shares: Callable[[], bool] = lambda: False, forwarding: Forwarding | None = None) -> None:
+    def __init__(
+        self,
+        local_chunks: LocalChunks,
+        *,
+        on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
+        other: Callable[[bytes], Awaitable[bytes | None]] | None = None,
+        shares: Callable[[], bool] = lambda: False,
+        forwarding: Forwarding | None = None,
+    ) -> None:
         self._local_chunks, self._on_damaged, self._other, self._shares = local_chunks, on_damaged, other, shares
         self.forwarding = forwarding
         self.counts: Counter[str] = Counter()
@@ -84,8 +90,12 @@ class BulkServer:
                 data = await self._other(get.chunk_id) or b""
         except (ChunkDamaged, OSError) as error:
             self.counts["damaged"] += 1
-            log.error("chunk %s cannot be read and is not served: %s", get.chunk_id.hex()[:16], error,
-                      extra=fields(chunk=get.chunk_id))
+            log.error(
+                "chunk %s cannot be read and is not served: %s",
+                get.chunk_id.hex()[:16],
+                error,
+                extra=fields(chunk=get.chunk_id),
+            )
             self._on_damaged(get.chunk_id)
             return b""
         self.counts["served" if data else "missed"] += 1
@@ -95,8 +105,12 @@ class BulkServer:
         """Returns the response with as many of the first chunks as fit."""
         read = await self._local_chunks.read_many(get.ids, peer.MAX_BULK_BODY - len(get.ids) * peer.CHUNK_LENGTH.size)
         self.counts["served"] += sum(map(bool, read))
-        return peer.encode_chunks([await self.find(peer.Get(get.seq, chunk_id)) if data is None else data
-                                   for chunk_id, data in zip(get.ids, read, strict=False)])
+        return peer.encode_chunks(
+            [
+                await self.find(peer.Get(get.seq, chunk_id)) if data is None else data
+                for chunk_id, data in zip(get.ids, read, strict=False)
+            ]
+        )
 
 
 _Outgoing = tuple[bytes, bytes, trio.Event | None]
@@ -185,8 +199,11 @@ class _Served:
         if why_not:
             sent = trio.Event()
             for number, member in enumerate(put.then, 1):
-                self._send(peer.encode_bulk(peer.Passed(put.seq, member, why_not)), b"",
-                           sent if number == len(put.then) else None)
+                self._send(
+                    peer.encode_bulk(peer.Passed(put.seq, member, why_not)),
+                    b"",
+                    sent if number == len(put.then) else None,
+                )
             await sent.wait()  # stop reading, so that a peer that never reads cannot use up memory
         return not why_not
 
@@ -203,8 +220,9 @@ class _Served:
 
     async def _pass_on(self, put: peer.Put, body: memoryview) -> None:
         assert self._server.forwarding is not None
-        await self._server.forwarding.run(put, body, lambda member, refusal: self._send(
-            peer.encode_bulk(peer.Passed(put.seq, member, refusal))))
+        await self._server.forwarding.run(
+            put, body, lambda member, refusal: self._send(peer.encode_bulk(peer.Passed(put.seq, member, refusal)))
+        )
 
     async def _answer_get(self, get: peer.Get | peer.GetMany) -> None:
         data = await (self._server.find(get) if isinstance(get, peer.Get) else self._server.find_many(get))

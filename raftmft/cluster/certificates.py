@@ -85,8 +85,10 @@ def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
     former, signer = x509.load_pem_x509_certificate(old.certificate), load_key(old.key)
     key = ec.generate_private_key(ec.SECP256R1())
     fields = former.subject, key.public_key(), *_authority_period(now)
-    return (Issued(_sign_authority(*fields, key.public_key(), key), key_pem(key)),
-            _sign_authority(*fields, signer.public_key(), signer))
+    return (
+        Issued(_sign_authority(*fields, key.public_key(), key), key_pem(key)),
+        _sign_authority(*fields, signer.public_key(), signer),
+    )
 
 
 def _authority_period(now: datetime) -> tuple[datetime, float]:
@@ -95,13 +97,20 @@ def _authority_period(now: datetime) -> tuple[datetime, float]:
     return now - BACKDATED - earlier_days * _DAY, earlier_days + AUTHORITY_DAYS
 
 
-def _sign_authority(name: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, days: float,
-                    issuer: ec.EllipticCurvePublicKey, signer: ec.EllipticCurvePrivateKey) -> bytes:
+def _sign_authority(
+    name: x509.Name,
+    key: ec.EllipticCurvePublicKey,
+    begin: datetime,
+    days: float,
+    issuer: ec.EllipticCurvePublicKey,
+    signer: ec.EllipticCurvePrivateKey,
+) -> bytes:
     return certificate_pem(
         certificate_builder(name, name, key, begin, days, issuer)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
-        .sign(signer, hashes.SHA256()))
+        .sign(signer, hashes.SHA256())
+    )
 
 
 def make_key() -> bytes:
@@ -111,8 +120,11 @@ def make_key() -> bytes:
 
 def public_key_of(key: bytes) -> bytes:
     """Returns the public key of a private key, both in PEM format. A joining host submits it for signing."""
-    return load_key(key).public_key().public_bytes(
-        serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return (
+        load_key(key)
+        .public_key()
+        .public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    )
 
 
 def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
@@ -134,7 +146,8 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(
-            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
+            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False
+        )
         .sign(signer, hashes.SHA256())
     )
     return b"".join(map(certificate_pem, [certificate, *authority_file.crosses(authority.certificate)]))
@@ -144,8 +157,14 @@ def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) ->
     """Issues a PEM certificate for a web server with this private key and these names, valid for NODE_DAYS."""
     signer, issuer = load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
     certificate = (
-        certificate_builder(common_name("raftmft admin port"), issuer.subject, load_key(key).public_key(),
-                            datetime.now(timezone.utc) - BACKDATED, NODE_DAYS + BACKDATED.days, signer.public_key())
+        certificate_builder(
+            common_name("raftmft admin port"),
+            issuer.subject,
+            load_key(key).public_key(),
+            datetime.now(timezone.utc) - BACKDATED,
+            NODE_DAYS + BACKDATED.days,
+            signer.public_key(),
+        )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
@@ -235,11 +254,13 @@ def load_member(files: CertificateFiles) -> Issued:
         certificate = x509.load_pem_x509_certificate(issued.certificate)
         matches = certificate.public_key() == load_key(issued.key).public_key()
     except ValueError:
-        raise CorruptFile(f"{files.certificate} or {files.key} is not a PEM file: restore both, or rejoin with raftmft "
-                          "join --replace") from None
+        raise CorruptFile(
+            f"{files.certificate} or {files.key} is not a PEM file: restore both, or rejoin with raftmft join --replace"
+        ) from None
     if not matches:
-        raise CorruptFile(f"{files.key} is not the key of {files.certificate}: restore both, or rejoin with raftmft "
-                          "join --replace")
+        raise CorruptFile(
+            f"{files.key} is not the key of {files.certificate}: restore both, or rejoin with raftmft join --replace"
+        )
     return issued
 
 
@@ -295,14 +316,16 @@ def unseal(cluster_key: bytes, name: str, sealed: bytes) -> bytes:
             return _cipher(cluster_key).decrypt(nonce, text, name.encode())
         except InvalidTag:
             pass
-    raise SealBroken(f"the sealed secret {name!r} cannot be decrypted with this cluster key: restore the member's key "
-                     "file")
+    raise SealBroken(
+        f"the sealed secret {name!r} cannot be decrypted with this cluster key: restore the member's key file"
+    )
 
 
 def _cipher(cluster_key: bytes) -> ChaCha20Poly1305:
     if len(cluster_key) != CLUSTER_KEY_SIZE:
-        raise ConfigError(f"a cluster key must have {CLUSTER_KEY_SIZE} bytes, not {len(cluster_key)}: restore the key "
-                          "file")
+        raise ConfigError(
+            f"a cluster key must have {CLUSTER_KEY_SIZE} bytes, not {len(cluster_key)}: restore the key file"
+        )
     return ChaCha20Poly1305(blake3(cluster_key, derive_key_context=_SEAL_CONTEXT).digest())
 
 
@@ -326,9 +349,15 @@ def common_name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey,
-                        begin: datetime, days: float, signer: ec.EllipticCurvePublicKey,
-                        serial: int = 0) -> x509.CertificateBuilder:
+def certificate_builder(
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey,
+    begin: datetime,
+    days: float,
+    signer: ec.EllipticCurvePublicKey,
+    serial: int = 0,
+) -> x509.CertificateBuilder:
     """Returns a builder with the fields that all certificates have. The serial number is random by default."""
     return (
         x509.CertificateBuilder()
@@ -346,9 +375,16 @@ def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticC
 def key_usage(*, signs_certificates: bool, enciphers_keys: bool = False) -> x509.KeyUsage:
     """Returns the key usage of a CA, or that of a TLS endpoint."""
     return x509.KeyUsage(
-        digital_signature=not signs_certificates, content_commitment=False, key_encipherment=enciphers_keys,
-        data_encipherment=False, key_agreement=False, key_cert_sign=signs_certificates, crl_sign=signs_certificates,
-        encipher_only=False, decipher_only=False)
+        digital_signature=not signs_certificates,
+        content_commitment=False,
+        key_encipherment=enciphers_keys,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=signs_certificates,
+        crl_sign=signs_certificates,
+        encipher_only=False,
+        decipher_only=False,
+    )
 
 
 def certificate_pem(certificate: x509.Certificate) -> bytes:
@@ -359,7 +395,8 @@ def certificate_pem(certificate: x509.Certificate) -> bytes:
 def key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
     """Returns a private key in PEM format, without a passphrase."""
     return key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
 
 
 def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:

@@ -41,8 +41,7 @@ class DiscoveryReply:
 
 
 class Discovery:
-    """The client and server sides of discovery. Both take at most LIMIT_S and raise DISCOVERY_ERRORS on failure.
-    """
+    """The client and server sides of discovery. Both take at most LIMIT_S and raise DISCOVERY_ERRORS on failure."""
 
     def __init__(self, secret: str) -> None:
         self._key = blake3(secret.encode(), derive_key_context="raftmft 2026-12 join secret v1").digest()

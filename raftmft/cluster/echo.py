@@ -37,6 +37,8 @@ async def check(host: str, port: int, word: bytes) -> None:
             problem = "unknown host name"
         except (OSError, OverflowError, trio.BrokenResourceError):
             problem = "no connection"
-    raise RaftmftError(f"the cluster cannot reach this host at {address_text(host, port)} ({problem}): check "
-                       "--advertise, --listen and the firewall; the token is still valid. If the address will only "
-                       "work later, add --no-check")
+    raise RaftmftError(
+        f"the cluster cannot reach this host at {address_text(host, port)} ({problem}): check "
+        "--advertise, --listen and the firewall; the token is still valid. If the address will only "
+        "work later, add --no-check"
+    )

@@ -70,13 +70,23 @@ class Fetcher:
     every storing member owns every chunk. `trickled_bytes` is that of BulkPool.
     """
 
-    def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
-                 ranking: Callable[[bytes], Sequence[str]], *,
-                 on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
-                 has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None,
-                 get_many: GetMany | None = None, all_own_all: Callable[[], bool] = lambda: False,
-                 batch_timeout_s: float = BATCH_TIMEOUT_S, lines: LineMeter | None = None,
-                 trickled_bytes: Callable[[str], int] = lambda member: 0) -> None:
+    def __init__(
+        self,
+        me: str,
+        get_from: GetFrom,
+        local_chunks: LocalChunks,
+        alive: Callable[[str], bool],
+        ranking: Callable[[bytes], Sequence[str]],
+        *,
+        on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
+        has_space: Callable[[], bool] = lambda: True,
+        backup: Backup | None = None,
+        get_many: GetMany | None = None,
+        all_own_all: Callable[[], bool] = lambda: False,
+        batch_timeout_s: float = BATCH_TIMEOUT_S,
+        lines: LineMeter | None = None,
+        trickled_bytes: Callable[[str], int] = lambda member: 0,
+    ) -> None:
         self._lines, self._trickled_bytes = lines or LineMeter(), trickled_bytes
         self._get_many, self._all_own_all = get_many, all_own_all
         self.batch_timeout_s = batch_timeout_s
@@ -122,8 +132,11 @@ class Fetcher:
             return {}, list(ids)
         order = cache(self._order)
         # Files that follow each other are neighbors on a member's disk, so one source is cheaper than several.
-        sources = (dict.fromkeys(ids, self._order(self._ranking(ids[0]))) if self._all_own_all() else
-                   {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids})
+        sources = (
+            dict.fromkeys(ids, self._order(self._ranking(ids[0])))
+            if self._all_own_all()
+            else {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
+        )
         places: dict[bytes, Place] = {}
         singles: list[bytes] = []
         while sources:
@@ -197,8 +210,10 @@ class Fetcher:
             return data
         if not backup.is_active:
             return await self._ask_all(chunk_id)
-        raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} has not been restored from the backup yet, and cannot be "
-                               "read from there; try again later")
+        raise ChunkUnavailable(
+            f"chunk {chunk_id.hex()[:16]} has not been restored from the backup yet, and cannot be "
+            "read from there; try again later"
+        )
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
         members = self._order(self._ranking(chunk_id))
@@ -222,7 +237,8 @@ class Fetcher:
         self.counts["unavailable"] += 1
         detail = f" ({'; '.join(complaints)})" if complaints else ""
         raise ChunkUnavailable(
-            f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}")
+            f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}"
+        )
 
     async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
         """Requests the chunk from one member. Returns the verified data, or None."""
@@ -237,8 +253,12 @@ class Fetcher:
         if data is None or await is_intact(chunk_id, data):
             return data
         self.counts["wrong"] += 1
-        log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
-                  extra=fields(member=member, chunk=chunk_id))
+        log.error(
+            "%s sent data for chunk %s that does not match its hash",
+            member,
+            chunk_id.hex()[:16],
+            extra=fields(member=member, chunk=chunk_id),
+        )
         self._on_damaged(member, chunk_id)
         return None
 
@@ -270,11 +290,14 @@ class Fetcher:
 
     def _order(self, ranking: Sequence[str]) -> list[str]:
         now = trio.current_time()
-        return sorted((member for member in ranking if member != self._me and self._alive(member)),
-                      key=lambda member: self._demoted_until.get(member, now) > now)
+        return sorted(
+            (member for member in ranking if member != self._me and self._alive(member)),
+            key=lambda member: self._demoted_until.get(member, now) > now,
+        )
 
-    async def _ask_many(self, member: str, ids: list[bytes], answers: dict[bytes, bytes | memoryview],
-                        singles: list[bytes]) -> None:
+    async def _ask_many(
+        self, member: str, ids: list[bytes], answers: dict[bytes, bytes | memoryview], singles: list[bytes]
+    ) -> None:
         """Adds each chunk to `answers`, empty if the member does not supply it, or to `singles` if it was left out."""
         assert self._get_many is not None
         chunks: Sequence[bytes | memoryview] = [b""] * len(ids)

@@ -20,9 +20,16 @@ def new_identity(common_name: str) -> tuple[bytes, bytes]:
     """Returns a certificate and its key. It is minimal, because a token contains one, and no clock invalidates it."""
     key = Ed25519PrivateKey.generate()
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
-    certificate = (x509.CertificateBuilder().subject_name(subject).issuer_name(subject).serial_number(1)
-                   .public_key(key.public_key()).not_valid_before(datetime(2000, 1, 1, tzinfo=UTC))
-                   .not_valid_after(datetime(9999, 12, 31, tzinfo=UTC)).sign(key, None))
+    certificate = (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(subject)
+        .serial_number(1)
+        .public_key(key.public_key())
+        .not_valid_before(datetime(2000, 1, 1, tzinfo=UTC))
+        .not_valid_after(datetime(9999, 12, 31, tzinfo=UTC))
+        .sign(key, None)
+    )
     return certificate.public_bytes(Encoding.DER), key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 

@@ -59,10 +59,20 @@ Watcher = Callable[[str, str], None]
 class Gossip:
     """This member's gossip endpoint. Use it only from the trio event loop. Its synchronous methods never block."""
 
-    def __init__(self, me: str, bind: tuple[str, int], key: bytes, directory: Directory, *,
-                 incarnation: int | None = None, timing: Timing | None = None, chance: Chance | None = None,
-                 by_link: Callable[[str, bytes], object] = lambda member, datagram: None, tick_s: float = TICK_S,
-                 resolve_failed_every_s: float = RESOLVE_FAILED_EVERY_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        bind: tuple[str, int],
+        key: bytes,
+        directory: Directory,
+        *,
+        incarnation: int | None = None,
+        timing: Timing | None = None,
+        chance: Chance | None = None,
+        by_link: Callable[[str, bytes], object] = lambda member, datagram: None,
+        tick_s: float = TICK_S,
+        resolve_failed_every_s: float = RESOLVE_FAILED_EVERY_S,
+    ) -> None:
         """`bind` is the host and UDP port to listen on (0 for any free port, see `port`). `key` is the cluster key."""
         self._me, self._bind, self._directory, self._by_link = me, bind, directory, by_link
         self.tick_s, self.resolve_failed_every_s = tick_s, resolve_failed_every_s
@@ -70,9 +80,12 @@ class Gossip:
         self._unanswered: set[str] = set()
         self._answers_by_link: Counter[str] = Counter()
         self._membership = Membership(
-            me, incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
-            chance=chance or random.SystemRandom(), timing=timing,
-            round_trip_s=lambda member: self.round_trips.known_s.get(member, 0.0))
+            me,
+            incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
+            chance=chance or random.SystemRandom(),
+            timing=timing,
+            round_trip_s=lambda member: self.round_trips.known_s.get(member, 0.0),
+        )
         self._codec = GossipCodec(me, key, is_new_load=self._membership.is_new_load)
         self.round_trips = RoundTrips()
         self._addresses: dict[str, tuple[str, int]] = {}
@@ -227,8 +240,11 @@ class Gossip:
         elif member in self._unanswered:
             self._answers_by_link[member] += 1
             if self._answers_by_link[member] == BLOCKED_AFTER:
-                log.warning("gossip: member %s answers by TCP but not by UDP: firewall? See raftmft doctor", member,
-                            extra=fields(member=member))
+                log.warning(
+                    "gossip: member %s answers by TCP but not by UDP: firewall? See raftmft doctor",
+                    member,
+                    extra=fields(member=member),
+                )
 
     def _send(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
@@ -267,8 +283,13 @@ class Gossip:
 
     def _log(self, event: Event) -> None:
         if event.what != "load" and event.member in self._addresses:
-            log.log(logging.INFO if event.what == "alive" else logging.WARNING,
-                    "gossip: member %s is %s", event.member, event.what, extra=fields(member=event.member))
+            log.log(
+                logging.INFO if event.what == "alive" else logging.WARNING,
+                "gossip: member %s is %s",
+                event.member,
+                event.what,
+                extra=fields(member=event.member),
+            )
 
     def _refresh_members(self) -> None:
         """Updates the members from the directory. Numeric addresses do not need to be resolved."""
@@ -308,13 +329,18 @@ class Gossip:
         host, port = address
         try:
             with trio.fail_after(RESOLVE_TIMEOUT_S):
-                found = await trio.socket.getaddrinfo(host, port, self._socket.family, socket.SOCK_DGRAM,
-                                                      flags=socket.AI_V4MAPPED)
+                found = await trio.socket.getaddrinfo(
+                    host, port, self._socket.family, socket.SOCK_DGRAM, flags=socket.AI_V4MAPPED
+                )
         except (OSError, UnicodeError, trio.TooSlowError) as error:
             if host not in self._unresolvable:
                 self._unresolvable.add(host)
-                log.warning("gossip: the host name %s cannot be resolved (%s)", host, error or "time-out",
-                            extra=fields(address=address_text(host, port)))
+                log.warning(
+                    "gossip: the host name %s cannot be resolved (%s)",
+                    host,
+                    error or "time-out",
+                    extra=fields(address=address_text(host, port)),
+                )
             return address in self._resolved
         self._unresolvable.discard(host)
         if address in self._addresses.values():

@@ -87,16 +87,30 @@ class LocalIdentity:
     @classmethod
     def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
         """Loads the identity from a member's files. The chain is read on each use, because renewals change it."""
-        return cls(member, cluster_id, server_context(files), client_context(files),
-                   lambda: chain_of(files.certificate.read_bytes()), judge, lambda: full_chain(files))
+        return cls(
+            member,
+            cluster_id,
+            server_context(files),
+            client_context(files),
+            lambda: chain_of(files.certificate.read_bytes()),
+            judge,
+            lambda: full_chain(files),
+        )
 
     def reload(self, files: CertificateFiles) -> None:
         """Uses the present files for later handshakes. The contexts are replaced, because one cannot forget a CA."""
         self.server, self.client = server_context(files), client_context(files)
 
 
-async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel: str, directory: Directory,
-               *, timeout_s: float = DIAL_TIMEOUT_S) -> TlsStream:
+async def dial(
+    me: LocalIdentity,
+    member: str,
+    address: tuple[str, int],
+    channel: str,
+    directory: Directory,
+    *,
+    timeout_s: float = DIAL_TIMEOUT_S,
+) -> TlsStream:
     """Connects to `member`, verifies its identity, and returns the stream once the member has sent its Welcome.
 
     Raises PeerUnreachable or PeerRefused, after at most `timeout_s`. Cancellation leaves no connection open.
@@ -112,8 +126,10 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
             if known is None and channel == peer.CONTROL:
                 welcome = await _say_hello(me, stream, peer.LINEAGE, member)
                 if objection := me.judge(member, stream.peer_certificate(), welcome.chain):
-                    raise PeerRefused(f"{who} not listed: {objection}; if this host was reverted to a snapshot and "
-                                      "only the others have a quorum, run raftmft join --replace here")
+                    raise PeerRefused(
+                        f"{who} not listed: {objection}; if this host was reverted to a snapshot and "
+                        "only the others have a quorum, run raftmft join --replace here"
+                    )
             elif known != member:
                 raise PeerRefused(f"{who} {f'that of {known}' if known else 'not listed'}; check the member's address")
             check = me.check_history(member) if me.check_history and channel == peer.CONTROL else None
@@ -128,8 +144,9 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
     except (OSError, trio.BrokenResourceError) as error:
         raise PeerUnreachable(f"{member} at {address_text(*address)} is not reachable: {error}") from None
     except FrameError as error:
-        raise PeerRefused(f"{member} at {address_text(*address)} does not speak the raftmft peer protocol: "
-                          f"{error}") from None
+        raise PeerRefused(
+            f"{member} at {address_text(*address)} does not speak the raftmft peer protocol: {error}"
+        ) from None
     finally:
         if stream is not None:
             stream.close()
@@ -156,8 +173,9 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
         except PeerRefused as refusal:
             await _refuse(me, stream, str(refusal))
             raise
-    await stream.send_all(peer.encode_welcome(
-        peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None)))
+    await stream.send_all(
+        peer.encode_welcome(peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None))
+    )
     if check is not None and hello.checks_history:
         await check(partial(_exchange, stream))
     _suit(stream, hello.channel)
@@ -166,8 +184,15 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
 
 async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
     chain = () if channel == peer.BULK else me.chain()
-    hello = peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain, wants_full_chain=channel == peer.LINEAGE,
-                       checks_history=me.check_history is not None)
+    hello = peer.Hello(
+        peer.VERSION,
+        me.cluster_id,
+        channel,
+        me.member,
+        chain,
+        wants_full_chain=channel == peer.LINEAGE,
+        checks_history=me.check_history is not None,
+    )
     await stream.send_all(peer.encode_hello(hello))
     limit = peer.MAX_LINEAGE if hello.wants_full_chain else peer.MAX_HELLO
     welcome = peer.decode_welcome(await _read_greeting(stream, limit))
@@ -176,8 +201,10 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
         believed = PeerRemovedUs if welcome.is_removed and channel != peer.LINEAGE else PeerRefused
         raise believed(f"{member} refused the link: {welcome.refusal}")
     if welcome.version < peer.OLDEST:
-        raise PeerRefused(f"{member} speaks peer protocol {welcome.version}, but this member requires {peer.OLDEST} or "
-                          f"later: upgrade {member}")
+        raise PeerRefused(
+            f"{member} speaks peer protocol {welcome.version}, but this member requires {peer.OLDEST} or "
+            f"later: upgrade {member}"
+        )
     return welcome
 
 
@@ -186,20 +213,29 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
     hello = peer.decode_hello(await _read_greeting(stream))
     member = directory().get(stream.peer_fingerprint())
     if member is None:
-        objection = nobody_else(hello.member, b"", ()) if hello.channel == peer.BULK else (
-            me.judge(hello.member, stream.peer_certificate(), hello.chain))
+        objection = (
+            nobody_else(hello.member, b"", ())
+            if hello.channel == peer.BULK
+            else (me.judge(hello.member, stream.peer_certificate(), hello.chain))
+        )
         if objection:
-            await _refuse(me, stream, "your certificate is not listed in this member's view of the cluster: if the "
-                                      "certificate was revoked or the member was removed, rejoin with raftmft join "
-                                      "--replace",
-                          # A node that was recovered as a new cluster by mistake must not stop the original members.
-                          is_removed=objection == WAS_REMOVED and hello.cluster_id == me.cluster_id)
+            await _refuse(
+                me,
+                stream,
+                "your certificate is not listed in this member's view of the cluster: if the "
+                "certificate was revoked or the member was removed, rejoin with raftmft join "
+                "--replace",
+                # A node that was recovered as a new cluster by mistake must not stop the original members.
+                is_removed=objection == WAS_REMOVED and hello.cluster_id == me.cluster_id,
+            )
             raise PeerRefused(f"presented an unlisted certificate ({stream.peer_fingerprint()[:16]}...): {objection}")
         member = hello.member
     problem = None
     if hello.version < peer.OLDEST:
-        problem = (f"you speak peer protocol {hello.version}, but this member requires {peer.OLDEST} or later: upgrade "
-                   "to a newer version")
+        problem = (
+            f"you speak peer protocol {hello.version}, but this member requires {peer.OLDEST} or later: upgrade "
+            "to a newer version"
+        )
     elif hello.cluster_id != me.cluster_id:
         problem = f"this is cluster {me.cluster_id}, not {hello.cluster_id}"
     elif hello.member != member:

@@ -65,8 +65,9 @@ def https_authority(cluster_authority: Issued) -> Issued:
     name = common_name(f"raftmft HTTPS CA {serial:x}"[:25])  # Trust stores need distinct names for distinct clusters.
     begin = parent.not_valid_before_utc
     certificate = (
-        certificate_builder(name, name, key.public_key(), begin, (parent.not_valid_after_utc - begin).days,
-                            key.public_key(), serial)
+        certificate_builder(
+            name, name, key.public_key(), begin, (parent.not_valid_after_utc - begin).days, key.public_key(), serial
+        )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(key, hashes.SHA256(), ecdsa_deterministic=True)
@@ -103,8 +104,15 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
     signer, is_rsa = load_key(authority.key), isinstance(key, rsa.RSAPrivateKey)
     issuer = x509.load_pem_x509_certificate(authority.certificate).subject
     certificate = (
-        certificate_builder(common_name("raftmft HTTPS port"), issuer, key.public_key(), template.begin - BACKDATED,
-                            NODE_DAYS + BACKDATED.days, signer.public_key(), serial)
+        certificate_builder(
+            common_name("raftmft HTTPS port"),
+            issuer,
+            key.public_key(),
+            template.begin - BACKDATED,
+            NODE_DAYS + BACKDATED.days,
+            signer.public_key(),
+            serial,
+        )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False, enciphers_keys=is_rsa), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)

@@ -52,8 +52,13 @@ Handler = Callable[[dict[str, Any]], Awaitable[Admitted]]
 class JoinServer:
     """The member's side. `handlers` maps a request's kind to its handler. A RaftmftError is sent to the host."""
 
-    def __init__(self, cluster_id: str, files: CertificateFiles, handlers: Mapping[str, Handler],
-                 cluster_key: Callable[[], bytes]) -> None:
+    def __init__(
+        self,
+        cluster_id: str,
+        files: CertificateFiles,
+        handlers: Mapping[str, Handler],
+        cluster_key: Callable[[], bytes],
+    ) -> None:
         self._cluster_id, self._handlers, self._cluster_key = cluster_id, handlers, cluster_key
         self._certificate = files.certificate
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -76,8 +81,11 @@ class JoinServer:
         stream = TlsStream(sock, self._context, server_side=True)
         await stream.handshake(HANDSHAKE_TIMEOUT_S)
         challenge = joining.decode_challenge(await _read_frame(stream))
-        await stream.send_all(joining.encode_greeting(
-            Greeting(joining.VERSION, self._cluster_id, self._authority, _now_ms(), self._proof(challenge))))
+        await stream.send_all(
+            joining.encode_greeting(
+                Greeting(joining.VERSION, self._cluster_id, self._authority, _now_ms(), self._proof(challenge))
+            )
+        )
         return stream, joining.decode_request(await _read_frame(stream))
 
     def _proof(self, challenge: Challenge) -> bytes:
@@ -114,21 +122,31 @@ class JoinServer:
             return joining.REFUSED, str(error)
 
 
-async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest], first: str | None = None, *,
-                      clock_ms: Callable[[], int] | None = None, no_quorum_limit_s: float = NO_QUORUM_LIMIT_S,
-                      unknown_limit_s: float = UNKNOWN_LIMIT_S, pause_s: float = PAUSE_S,
-                      answer_wait_s: float = ANSWER_WAIT_S) -> tuple[Admitted, bytes]:
+async def ask_to_join(
+    token: JoinToken,
+    request: Callable[[], JoinRequest],
+    first: str | None = None,
+    *,
+    clock_ms: Callable[[], int] | None = None,
+    no_quorum_limit_s: float = NO_QUORUM_LIMIT_S,
+    unknown_limit_s: float = UNKNOWN_LIMIT_S,
+    pause_s: float = PAUSE_S,
+    answer_wait_s: float = ANSWER_WAIT_S,
+) -> tuple[Admitted, bytes]:
     """Returns the admission and the CA's certificate. Tries each address, and retries while an election may be running.
 
     Raises NodeUnreachable if no member answers, NoQuorum if those that answer have no quorum, OutcomeUnknown if the
     host may have been admitted, and RaftmftError if it is refused. A request with the same key can be repeated safely,
     because the host is admitted only once.
     """
+
     def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest:
         if not proved(token.proof_key):
-            raise ConfigError(f"{address} could not prove that it is a current member: the token is forged or was "
-                              "created before the cluster key was rotated, or that host was removed; create a new "
-                              "token with raftmft token create")
+            raise ConfigError(
+                f"{address} could not prove that it is a current member: the token is forged or was "
+                "created before the cluster key was rotated, or that host was removed; create a new "
+                "token with raftmft token create"
+            )
         return request()
 
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
@@ -138,8 +156,9 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest], firs
         reached = False
         for address in addresses:
             try:
-                status, value, authority = await ask(token, address, partial(made, address), clock_ms or _now_ms,
-                                                     answer_wait_s=answer_wait_s)
+                status, value, authority = await ask(
+                    token, address, partial(made, address), clock_ms or _now_ms, answer_wait_s=answer_wait_s
+                )
             except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
                 if isinstance(error, Lost):
                     unknown, reached = f"{address} did not answer the request", True
@@ -156,14 +175,20 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest], firs
             unknown = value if status == joining.UNKNOWN else unknown
             lacking = f"{address}: {value}"
         if not (reached or unknown or lacking):
-            raise NodeUnreachable(f"no member answers ({unreachable}); check that the members are running and that "
-                                  "this host can reach their peer port")
+            raise NodeUnreachable(
+                f"no member answers ({unreachable}); check that the members are running and that "
+                "this host can reach their peer port"
+            )
         if trio.current_time() >= began + (unknown_limit_s if unknown else no_quorum_limit_s):
             if unknown:
-                raise OutcomeUnknown(f"outcome unknown: this host may have been admitted ({unknown}); if raftmft "
-                                     "member list shows it, remove it before you join again")
-            raise NoQuorum(f"no quorum: none of the members that answered has a quorum ({lacking}); run raftmft status "
-                           "on one of them")
+                raise OutcomeUnknown(
+                    f"outcome unknown: this host may have been admitted ({unknown}); if raftmft "
+                    "member list shows it, remove it before you join again"
+                )
+            raise NoQuorum(
+                f"no quorum: none of the members that answered has a quorum ({lacking}); run raftmft status "
+                "on one of them"
+            )
         await trio.sleep(pause_s)
 
 
@@ -171,9 +196,14 @@ class Lost(Exception):
     """The request was sent, but no response arrived."""
 
 
-async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable[[bytes], bool]], joining.Request],
-              clock_ms: Callable[[], int], *,
-              answer_wait_s: float = ANSWER_WAIT_S) -> tuple[str, Admitted | str, bytes]:
+async def ask(
+    token: JoinToken,
+    address: str,
+    request: Callable[[bytes, Callable[[bytes], bool]], joining.Request],
+    clock_ms: Callable[[], int],
+    *,
+    answer_wait_s: float = ANSWER_WAIT_S,
+) -> tuple[str, Admitted | str, bytes]:
     """Sends a request to one member, and returns the status, the value and the CA's certificate.
 
     `request` builds the request. It receives the member's DER certificate and a function that returns whether the
@@ -215,8 +245,10 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
 
     A successor of the token's CA is accepted too, for a member that was offline during a rotation.
     """
-    other = ConfigError(f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
-                        "give the address of a member of the token's cluster")
+    other = ConfigError(
+        f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
+        "give the address of a member of the token's cluster"
+    )
     try:
         trusted = authority_file.trusted(greeting.authority)
         leaf = x509.load_der_x509_certificate(leaf_der)
@@ -227,16 +259,20 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
     if greeting.cluster_id != token.cluster_id:
         raise other
     if not authority_file.is_issued_by(leaf, issuers):
-        raise ConfigError(f"{address} belongs to a different cluster than the token, or the cluster's CA has been "
-                          "rotated; create a new token with raftmft token create")
+        raise ConfigError(
+            f"{address} belongs to a different cluster than the token, or the cluster's CA has been "
+            "rotated; create a new token with raftmft token create"
+        )
     check_clock(now_ms, greeting.clock_ms, address)
 
 
 def check_clock(now_ms: int, theirs_ms: int, address: str) -> None:
     """Raises ConfigError if the two clocks differ by more than CLOCK_SKEW_MS."""
     if abs(now_ms - theirs_ms) > CLOCK_SKEW_MS:
-        raise ConfigError(f"this host's clock differs from that of {address} by {abs(now_ms - theirs_ms) // 1000} s; "
-                          "synchronize the clocks (NTP) and try again")
+        raise ConfigError(
+            f"this host's clock differs from that of {address} by {abs(now_ms - theirs_ms) // 1000} s; "
+            "synchronize the clocks (NTP) and try again"
+        )
 
 
 async def _take_magic(sock: socket.socket) -> None:

@@ -77,8 +77,9 @@ def checked_passphrase(data: bytes, where: str, least: int = LEAST_PASSPHRASE_CH
     except ValueError as error:
         raise ConfigError(f"the passphrase in {where}: {error}") from None
     if len(data) > MAX_PASSPHRASE_BYTES or "\x00" in passphrase:
-        raise ConfigError(f"{where} is not a passphrase file: it must contain one line of at most "
-                          f"{MAX_PASSPHRASE_BYTES} bytes")
+        raise ConfigError(
+            f"{where} is not a passphrase file: it must contain one line of at most {MAX_PASSPHRASE_BYTES} bytes"
+        )
     if len(passphrase) < least:
         raise ConfigError(f"the passphrase in {where} has {len(passphrase)} characters; use at least {least}")
     return passphrase
@@ -123,8 +124,9 @@ def read_export(path: Path, passphrase: str) -> KeyExport:
 
 def encode_export(export: KeyExport, passphrase: str) -> bytes:
     """Returns the content of the export file."""
-    body = msgpack.packb([export.cluster, export.cluster_id, export.made_ms,
-                          [[key.name, key.base, key.key] for key in export.keys]])
+    body = msgpack.packb(
+        [export.cluster, export.cluster_id, export.made_ms, [[key.name, key.base, key.key] for key in export.keys]]
+    )
     head = _HEAD.pack(MAGIC, VERSION)
     salt, nonce = secrets.token_bytes(_SALT_SIZE), secrets.token_bytes(_NONCE_SIZE)
     rest = salt + nonce + _cipher(password_of(passphrase), salt).encrypt(nonce, body, head + salt + nonce)
@@ -133,21 +135,27 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
 
 def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
     """Decodes the output of `encode_export` from the file `name`. Raises CorruptFile or WrongPassphrase."""
-    if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
+    if len(data) < _HEAD.size or data[: len(MAGIC)] != MAGIC:
         raise CorruptFile(f"{name} is not a key export: use a file that raftmft key export wrote")
-    head, rest = data[:_HEAD.size], data[_HEAD.size + _CRC.size:]
+    head, rest = data[: _HEAD.size], data[_HEAD.size + _CRC.size :]
     _, version = _HEAD.unpack(head)
     if version != VERSION:
-        raise CorruptFile(f"{name} has key export format {version}, but this version supports format {VERSION}: use "
-                          "the version that wrote it")
+        raise CorruptFile(
+            f"{name} has key export format {version}, but this version supports format {VERSION}: use "
+            "the version that wrote it"
+        )
     damaged = CorruptFile(f"{name} is damaged: use another copy, or create a new one with raftmft key export")
-    if len(rest) <= _SALT_SIZE + _NONCE_SIZE + _TAG_SIZE or len(data) > MAX_FILE_BYTES or \
-            data[_HEAD.size:_HEAD.size + _CRC.size] != _CRC.pack(zlib.crc32(rest)):
+    if (
+        len(rest) <= _SALT_SIZE + _NONCE_SIZE + _TAG_SIZE
+        or len(data) > MAX_FILE_BYTES
+        or data[_HEAD.size : _HEAD.size + _CRC.size] != _CRC.pack(zlib.crc32(rest))
+    ):
         raise damaged
     body = _opened(passphrase, head, rest)
     if body is None:
-        raise WrongPassphrase(f"{name} cannot be decrypted with this passphrase; use the passphrase that it was "
-                              "exported with")
+        raise WrongPassphrase(
+            f"{name} cannot be decrypted with this passphrase; use the passphrase that it was exported with"
+        )
     try:
         cluster, cluster_id, made_ms, rows = unpack(body)
         keys = tuple(RingKey(name, base, key) for name, base, key in rows)
@@ -163,10 +171,10 @@ def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
 
     The last form covers exports by earlier versions, which included a file's byte order mark in the passphrase.
     """
-    salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE:_SALT_SIZE + _NONCE_SIZE]
+    salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE : _SALT_SIZE + _NONCE_SIZE]
     for form in (*password_forms(passphrase), f"\ufeff{passphrase}"):
         try:
-            return _cipher(form, salt).decrypt(nonce, rest[_SALT_SIZE + _NONCE_SIZE:], head + salt + nonce)
+            return _cipher(form, salt).decrypt(nonce, rest[_SALT_SIZE + _NONCE_SIZE :], head + salt + nonce)
         except InvalidTag:
             continue
     return None

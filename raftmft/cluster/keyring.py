@@ -105,8 +105,10 @@ class KeyRing:
         """Returns the key with this name, or raises KeyMissing."""
         key = self._keys.get(name)
         if key is None:
-            raise KeyMissing(f"this node does not have the cluster key {name or '(the first)'} yet; it is requesting "
-                             "the key from the other members")
+            raise KeyMissing(
+                f"this node does not have the cluster key {name or '(the first)'} yet; it is requesting "
+                "the key from the other members"
+            )
         return key.key
 
     def __contains__(self, name: str) -> bool:
@@ -128,13 +130,12 @@ class KeyRing:
         if name in self._keys:
             return
         offers = [held for held in self._keys.values() if held.base in self._keys]
-        dropped = offers[:max(0, len(self._keys) + 1 - MAX_KEYS)]
+        dropped = offers[: max(0, len(self._keys) + 1 - MAX_KEYS)]
         self._replace([*(held for held in self._keys.values() if held not in dropped), RingKey(name, base, key)])
 
     def rotated(self, base: str, name: str) -> None:
         """Records that `name` has replaced `base`, and erases `base` and the other keys offered for it."""
-        kept = [key for key in self._keys.values()
-                if key.name == name or (key.name != base and key.base != base)]
+        kept = [key for key in self._keys.values() if key.name == name or (key.name != base and key.base != base)]
         if len(kept) != len(self._keys):
             self._replace(kept)
 
@@ -163,16 +164,18 @@ def check_key(name: str, key: bytes) -> None:
 
 
 def _decode(path: Path, data: bytes) -> list[RingKey]:
-    if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
+    if len(data) < _HEAD.size or data[: len(MAGIC)] != MAGIC:
         raise KeysLost(f"{path} is not a cluster key file: restore a copy, or rejoin with raftmft join --replace")
     _, version, checksum = _HEAD.unpack_from(data)
-    body = data[_HEAD.size:]
+    body = data[_HEAD.size :]
     damaged = KeysLost(f"{path} is damaged: restore a copy, or rejoin with raftmft join --replace")
     if zlib.crc32(body) != checksum:
         raise damaged
     if version != VERSION:
-        raise CorruptFile(f"{path} has key file format {version}, but this version supports format {VERSION}: run the "
-                          "version that wrote it")
+        raise CorruptFile(
+            f"{path} has key file format {version}, but this version supports format {VERSION}: run the "
+            "version that wrote it"
+        )
     try:
         keys = [RingKey(name, base, key) for name, base, key in unpack(body)]
         for key in keys:
@@ -180,4 +183,3 @@ def _decode(path: Path, data: bytes) -> list[RingKey]:
     except (FrameError, ValueError, TypeError):
         raise damaged from None
     return keys
-

@@ -70,8 +70,12 @@ class LineMeter:
         """Returns how much longer than usual the member may stay silent because of its line."""
         return SILENT_CHUNKS * self.map.line(member).chunk_s or UNDECIDED_S * (member == self.undecided)
 
-    async def run(self, dial: Callable[[str], Awaitable[TlsStream]], linked: Callable[[], Collection[str]],
-                  on_change: Callable[[], None]) -> None:
+    async def run(
+        self,
+        dial: Callable[[str], Awaitable[TlsStream]],
+        linked: Callable[[], Collection[str]],
+        on_change: Callable[[], None],
+    ) -> None:
         """Measures one line at a time, until cancelled. `dial` opens a bulk stream to one of the `linked()` members."""
         while True:
             self._wake = trio.Event()

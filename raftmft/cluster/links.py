@@ -104,13 +104,23 @@ class PeerLinks:
     because the entry that removes a member also disconnects it, so it may never see that entry committed.
     """
 
-    def __init__(self, me: LocalIdentity, addresses: Addresses, directory: Directory, *,
-                 on_up: Callable[[str], None] = lambda member: None,
-                 on_down: Callable[[str], None] = lambda member: None,
-                 dial_all: Callable[[], bool] = lambda: False, voters: Callable[[], tuple[str, ...]] = tuple,
-                 on_removed: Callable[[], object] = lambda: None, poller: Poller | None = None,
-                 dial_timeout_s: float = DIAL_TIMEOUT_S, look_at_keys_s: float = LOOK_AT_KEYS_S,
-                 linger_s: float = LINGER_S, alone_s: float = ALONE_S) -> None:
+    def __init__(
+        self,
+        me: LocalIdentity,
+        addresses: Addresses,
+        directory: Directory,
+        *,
+        on_up: Callable[[str], None] = lambda member: None,
+        on_down: Callable[[str], None] = lambda member: None,
+        dial_all: Callable[[], bool] = lambda: False,
+        voters: Callable[[], tuple[str, ...]] = tuple,
+        on_removed: Callable[[], object] = lambda: None,
+        poller: Poller | None = None,
+        dial_timeout_s: float = DIAL_TIMEOUT_S,
+        look_at_keys_s: float = LOOK_AT_KEYS_S,
+        linger_s: float = LINGER_S,
+        alone_s: float = ALONE_S,
+    ) -> None:
         self._poller = poller or Poller()
         self.dial_timeout_s, self.look_at_keys_s = dial_timeout_s, look_at_keys_s
         self.linger_s = linger_s
@@ -185,8 +195,11 @@ class PeerLinks:
         finally:
             del self._asked[seq]
         if not answer:
-            raise RequestLost(f"{member} did not answer {op} in {timeout_s:g} s" if not link.down else
-                              f"the link to {member} broke during the request {op}")
+            raise RequestLost(
+                f"{member} did not answer {op} in {timeout_s:g} s"
+                if not link.down
+                else f"the link to {member} broke during the request {op}"
+            )
         status, value = answer
         if status != peer.OK:
             raise RequestFailed(f"{member}: {value}")
@@ -213,8 +226,9 @@ class PeerLinks:
                 task_status.started()
                 while True:
                     self._changed = trio.Event()
-                    wanted = self._turns.wanted(trio.current_time(), self._addresses(), self._links,
-                                                is_moved=self._dial_all())
+                    wanted = self._turns.wanted(
+                        trio.current_time(), self._addresses(), self._links, is_moved=self._dial_all()
+                    )
                     for member in wanted - set(self._dialling):
                         self._dialling[member] = trio.CancelScope()
                         nursery.start_soon(self._keep_dialling, member, self._dialling[member])
@@ -275,8 +289,7 @@ class PeerLinks:
                             complaint = str(error)
                             log.warning("%s", complaint, extra=fields(member=member, address=address_text(*address)))
                         await trio.sleep(backoff_s * random.uniform(0.5, 1.0))
-                        backoff_s = min(backoff_s * 2,
-                                        self._turns.backoff_max_s(member, is_moved=self._dial_all()))
+                        backoff_s = min(backoff_s * 2, self._turns.backoff_max_s(member, is_moved=self._dial_all()))
                         continue
                     backoff_s, complaint = BACKOFF_MIN_S, ""
                     await self._serve_dialled(member, stream, is_in_turn)
@@ -288,6 +301,7 @@ class PeerLinks:
 
     async def _serve_dialled(self, member: str, first: TlsStream, is_in_turn: bool) -> None:
         """Serves a dialed stream and each of its successors, until all of them are down."""
+
         async def serve(stream: TlsStream, is_over: trio.Event) -> None:
             try:
                 await self._serve(member, stream, is_in_turn=is_in_turn)
@@ -308,8 +322,11 @@ class PeerLinks:
             with trio.move_on_at(next_beat(self.look_at_keys_s)):
                 await is_over.wait()
             link, address = self._links.get(member), self._addresses().get(member)
-            if is_over.is_set() or stream.moved_bytes < RETIRE_BYTES or (
-                    link is None or link.stream is not stream or address is None):
+            if (
+                is_over.is_set()
+                or stream.moved_bytes < RETIRE_BYTES
+                or (link is None or link.stream is not stream or address is None)
+            ):
                 continue
             if stream.moved_bytes > WORN_OUT_BYTES:
                 self._drop(link, "its TLS keys reached their usage limit, and no replacement link could be opened")
@@ -322,8 +339,12 @@ class PeerLinks:
             try:
                 return await dial(self._me, member, address, peer.CONTROL, self._directory)
             except (PeerUnreachable, PeerRefused) as error:
-                log.warning("cannot replace the link to %s to renew its TLS keys: %s",
-                            member, error, extra=fields(member=member))
+                log.warning(
+                    "cannot replace the link to %s to renew its TLS keys: %s",
+                    member,
+                    error,
+                    extra=fields(member=member),
+                )
         return None
 
     async def _expect_successor(self, member: str, _: dict[str, Any]) -> None:
@@ -507,8 +528,12 @@ class _Link:
         self._queued_bytes += len(frame)
         self._queue.append(frame)
         if self._queued_bytes > MAX_BUFFER_BYTES:
-            log.warning("the link to %s lags by more than %d MiB and is dropped", self.member, MAX_BUFFER_BYTES >> 20,
-                        extra=fields(member=self.member))
+            log.warning(
+                "the link to %s lags by more than %d MiB and is dropped",
+                self.member,
+                MAX_BUFFER_BYTES >> 20,
+                extra=fields(member=self.member),
+            )
             return self._fail()
         return True
 

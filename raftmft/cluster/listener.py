@@ -42,8 +42,9 @@ Serve = Callable[[str, TlsStream], Awaitable[None]]
 TakeRelay = Callable[[socket.socket, Callable[[], object]], Awaitable[None]]
 
 
-def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, *,
-              listens: bool = True) -> socket.socket:
+def open_port(
+    host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, *, listens: bool = True
+) -> socket.socket:
     """Returns a listening TCP socket, or a bound UDP socket, for an address or name of this host.
 
     Port 0 selects any free port. A socket on "::" accepts IPv4 too. Raises OSError if the address cannot be bound.
@@ -78,11 +79,19 @@ class PeerListener:
     present a join secret. `on_data` passes a copy of a data connection's socket to a worker.
     """
 
-    def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
-                 on_relay: TakeRelay, join_server: JoinServer | None = None,
-                 on_secret: Callable[[socket.socket], Awaitable[None]] | None = None,
-                 on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None,
-                 handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        me: LocalIdentity,
+        directory: Directory,
+        *,
+        on_control: Serve,
+        on_bulk: Serve,
+        on_relay: TakeRelay,
+        join_server: JoinServer | None = None,
+        on_secret: Callable[[socket.socket], Awaitable[None]] | None = None,
+        on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None,
+        handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
+    ) -> None:
         self._on_data = on_data
         self.handshake_timeout_s = handshake_timeout_s
         self._join_server, self._on_secret = join_server, on_secret
@@ -95,8 +104,9 @@ class PeerListener:
         self.counts: Counter[str] = Counter()
         self.is_cut_off = False  # in a drill
 
-    async def serve(self, listening: socket.socket, *,
-                    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    async def serve(
+        self, listening: socket.socket, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
         """Accepts connections until cancelled, and then closes all of them and the listening socket."""
         taking = trio.socket.from_stdlib_socket(listening)
         try:
@@ -149,8 +159,13 @@ class PeerListener:
                     self.counts["join"] += 1
                     stream, request = await self._join_server.listen(sock)
                 elif first != _TLS_RECORD:
-                    self._refused("stranger", address, "spoke neither TLS nor the relay preface" if first else
-                                  "closed the connection without sending data")
+                    self._refused(
+                        "stranger",
+                        address,
+                        "spoke neither TLS nor the relay preface"
+                        if first
+                        else "closed the connection without sending data",
+                    )
                     return
                 else:
                     stream = TlsStream(sock, self._me.server, server_side=True)
@@ -210,8 +225,7 @@ class PeerListener:
             self._unlogged += 1
             return
         more = f" ({self._unlogged} more refused since the last such line)" if self._unlogged else ""
-        log.warning("peer port: %s %s%s", address, reason, more,
-                    extra=fields(address=address, reason=reason))
+        log.warning("peer port: %s %s%s", address, reason, more, extra=fields(address=address, reason=reason))
         self._logged_at, self._unlogged = now, 0
 
 

@@ -43,8 +43,9 @@ log = logging.getLogger(__name__)
 class PrefaceGuard:
     """Signs the prefaces that `member` sends, and verifies those that it receives. `clock_ms` is Unix time in ms."""
 
-    def __init__(self, cluster_key: bytes, member: str, *,
-                 clock_ms: Callable[[], int] = lambda: int(time.time() * 1000)) -> None:
+    def __init__(
+        self, cluster_key: bytes, member: str, *, clock_ms: Callable[[], int] = lambda: int(time.time() * 1000)
+    ) -> None:
         self._key, self._member, self._clock_ms = wire.preface_key(cluster_key), member, clock_ms
         self._seen: OrderedDict[bytes, int] = OrderedDict()
 
@@ -52,16 +53,36 @@ class PrefaceGuard:
         """Switches to a new cluster key. Prefaces that were signed with any other key are refused."""
         self._key = wire.preface_key(cluster_key)
 
-    def make(self, target: str, address: str, port: int, limit_s: float, protocol: str = SFTP,
-             audience: int = 0, ftp: FtpPreface | None = None) -> bytes:
+    def make(
+        self,
+        target: str,
+        address: str,
+        port: int,
+        limit_s: float,
+        protocol: str = SFTP,
+        audience: int = 0,
+        ftp: FtpPreface | None = None,
+    ) -> bytes:
         """Returns the signed preface for relaying the client at address:port to `target`.
 
         `limit_s` is the time that the client has left to log in.
         """
         limit_ms = min(LIMIT_MOST_MS, max(0, int(limit_s * 1000)))
-        return wire.encode_preface(self._key, Preface(
-            address, port, self._member, target, self._clock_ms(), secrets.token_bytes(NONCE_SIZE), limit_ms, protocol,
-            audience, ftp))
+        return wire.encode_preface(
+            self._key,
+            Preface(
+                address,
+                port,
+                self._member,
+                target,
+                self._clock_ms(),
+                secrets.token_bytes(NONCE_SIZE),
+                limit_ms,
+                protocol,
+                audience,
+                ftp,
+            ),
+        )
 
     def check(self, data: bytes | bytearray) -> Preface:
         """Verifies and returns a preface. Raises FrameError if it is forged, stale, replayed or for another member."""
@@ -115,8 +136,9 @@ class RelayServer:
         await self._on_client(sock, preface)
 
 
-async def reach(host: str, port: int, make_preface: Callable[[], bytes], protocol: str, *,
-                first_word_s: float = FIRST_WORD_S) -> tuple[socket.socket, int]:
+async def reach(
+    host: str, port: int, make_preface: Callable[[], bytes], protocol: str, *, first_word_s: float = FIRST_WORD_S
+) -> tuple[socket.socket, int]:
     """Returns a connection that the member at host:port has accepted, and for FTPS the number of its worker.
 
     `make_preface` is called once, after connecting, so that the times in the preface count from then. Raises OSError if

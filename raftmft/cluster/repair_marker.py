@@ -70,7 +70,9 @@ class Marker:
             if (magic, version) == (self._MAGIC, self._VERSION):
                 return int(index), int(placement)
         # Losing the marker only causes a full walk. No chunk is lost.
-        log.warning("%s is not a repair marker that this version can read: checking all content from the start",
-                    self._path,
-                    extra=fields(file=self._path))
+        log.warning(
+            "%s is not a repair marker that this version can read: checking all content from the start",
+            self._path,
+            extra=fields(file=self._path),
+        )
         return 0, 0

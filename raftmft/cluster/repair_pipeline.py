@@ -71,8 +71,9 @@ class RateBudget:
 class RepairPipeline:
     """Fetches for one task at a time. `is_busy()` returns whether clients need the disks and the network."""
 
-    def __init__(self, local_chunks: LocalChunks, fetcher: Fetcher, budget: RateBudget,
-                 is_busy: Callable[[], bool]) -> None:
+    def __init__(
+        self, local_chunks: LocalChunks, fetcher: Fetcher, budget: RateBudget, is_busy: Callable[[], bool]
+    ) -> None:
         self._local_chunks, self._fetcher, self._budget, self._is_busy = local_chunks, fetcher, budget, is_busy
         self._singles = trio.CapacityLimiter(MAX_BATCHES)
         self._unsynced: dict[str, Place] = {}

@@ -181,10 +181,13 @@ class RepairQueue:
     def _write(self, directory: Path, progress: Progress) -> None:
         directory.mkdir(0o700, exist_ok=True)
         files = {str(block.number): bytes(block.unsaved) for block in self._blocks if block.unsaved}
-        files[HEAD] = b"".join([
-            _HEAD.pack(*progress.stamp, progress.placement, progress.position, len(self._blocks)),
-            *(_BLOCK.pack(b.number, b.copies, b.first, b.since_s, b.chunks, b.size) for b in self._blocks),
-            *starmap(_OWED.pack, progress.owed.items())])
+        files[HEAD] = b"".join(
+            [
+                _HEAD.pack(*progress.stamp, progress.placement, progress.position, len(self._blocks)),
+                *(_BLOCK.pack(b.number, b.copies, b.first, b.since_s, b.chunks, b.size) for b in self._blocks),
+                *starmap(_OWED.pack, progress.owed.items()),
+            ]
+        )
         for name, data in files.items():
             write_file(directory / name, _header(data) + data)
         needed = {HEAD, *(str(block.number) for block in self._blocks)}

@@ -106,15 +106,28 @@ class Repairer:
       fetched. That copy ends with a new placement epoch, so they are checked again.
     """
 
-    def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
-                 local_chunks: LocalChunks, fetcher: Fetcher, marker: Marker, *,
-                 placement: Callable[[], int] = lambda: 0,
-                 stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
-                 is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
-                 retry_s: float = RETRY_S, logged: Logged | None = None, queue: RepairQueue | None = None,
-                 budget: RateBudget | None = None,
-                 left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None,
-                 save_every_s: float = SAVE_EVERY_S) -> None:
+    def __init__(
+        self,
+        manifests_since: ManifestsSince,
+        owned: Callable[[bytes], bool],
+        applied: Callable[[], int],
+        local_chunks: LocalChunks,
+        fetcher: Fetcher,
+        marker: Marker,
+        *,
+        placement: Callable[[], int] = lambda: 0,
+        stores: Callable[[], bool] = lambda: True,
+        copies: Copies | None = None,
+        is_busy: Callable[[], bool] = lambda: False,
+        period_s: float = PERIOD_S,
+        settle_s: float = SETTLE_S,
+        retry_s: float = RETRY_S,
+        logged: Logged | None = None,
+        queue: RepairQueue | None = None,
+        budget: RateBudget | None = None,
+        left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None,
+        save_every_s: float = SAVE_EVERY_S,
+    ) -> None:
         self._left_to_restore = left_to_restore
         self.save_every_s = save_every_s
         self.on_pass: Callable[[], None] = lambda: None
@@ -388,8 +401,11 @@ class Repairer:
         starts.update(through - (1 << power) for power in range(through.bit_length()))
         async for start in self._walk.over(starts if through else (), QUERY_COST):
             async for position, manifest in self._walk.manifests(self._page(start, SAMPLE_REFERENCES)):
-                if position <= through and position not in self._owed and await self._pipeline.absent(
-                        [*manifest.index_ids(), *filter(self._owned, manifest.data_ids())]):
+                if (
+                    position <= through
+                    and position not in self._owed
+                    and await self._pipeline.absent([*manifest.index_ids(), *filter(self._owned, manifest.data_ids())])
+                ):
                     return True
         return False
 
@@ -439,8 +455,11 @@ class Repairer:
         new = [chunk_id for chunk_id in nowhere if chunk_id not in self._nowhere]
         if new:
             self._nowhere.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._nowhere)]))
-            log.error("%s missing here and currently not available from any member; see raftmft file list --damaged",
-                      counted(len(new), "chunk is", "chunks are"), extra=fields(count=len(new)))
+            log.error(
+                "%s missing here and currently not available from any member; see raftmft file list --damaged",
+                counted(len(new), "chunk is", "chunks are"),
+                extra=fields(count=len(new)),
+            )
         return nowhere
 
     # --- finding missing chunks ------------------------------------------------------------------------------------
@@ -466,8 +485,10 @@ class Repairer:
             if not manifest.depth and len(manifest.ids) == ID_SIZE:  # most files, so it avoids all calls
                 listed.append((position, manifest.ids, manifest.size))
             else:
-                listed += [(position, chunk_id, manifest.size // manifest.chunk_count)
-                           for chunk_id in dict.fromkeys(manifest.data_ids())]
+                listed += [
+                    (position, chunk_id, manifest.size // manifest.chunk_count)
+                    for chunk_id in dict.fromkeys(manifest.data_ids())
+                ]
             if len(listed) >= SLICE:
                 await self._walk.charge(SLICE)
                 await take(await self._absent(listed))
@@ -476,8 +497,9 @@ class Repairer:
         await take(await self._absent(listed))
         return unavailable
 
-    async def _examine_index(self, position: int, index_id: bytes,
-                             take: Callable[[list[Wanted]], Awaitable[None]]) -> bool:
+    async def _examine_index(
+        self, position: int, index_id: bytes, take: Callable[[list[Wanted]], Awaitable[None]]
+    ) -> bool:
         await self._walk.charge(QUERY_COST)
         if await self._pipeline.absent([index_id]) and await self._fetch({index_id: CHUNK_SIZE}):
             return False

@@ -159,10 +159,19 @@ class Replicator:
     - `chains` enables chain replication.
     """
 
-    def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
-                 reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
-                 has_space: Callable[[str], bool] = lambda member: True, *, timings: PutTimings | None = None,
-                 is_avoided: Callable[[str], bool] = lambda member: False, lines: LineMeter | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        chain: Chain,
+        alive: Callable[[str], bool],
+        reachable: Callable[[str], bool],
+        ranking: Callable[[bytes], Sequence[str]],
+        has_space: Callable[[str], bool] = lambda member: True,
+        *,
+        timings: PutTimings | None = None,
+        is_avoided: Callable[[str], bool] = lambda member: False,
+        lines: LineMeter | None = None,
+    ) -> None:
         self.flows = CopyFlows(lines or LineMeter())
         self._me, self._chain, self._ranking, self._is_avoided = me, chain, ranking, is_avoided
         self.timings = timings or PutTimings()
@@ -200,8 +209,9 @@ class Replicator:
         """Returns the size of the member's copies that are in progress although their puts have ended."""
         return self._background[member]
 
-    async def put(self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str],
-                  need: int | Callable[[], int]) -> tuple[str, ...]:
+    async def put(
+        self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str], need: int | Callable[[], int]
+    ) -> tuple[str, ...]:
         """Like `replicate`, for the data that `load` returns. It is called once, unless no copy is needed."""
         if self._nursery is not None and set(owners) <= {self._me} and (need() if callable(need) else need) <= 0:
             return ()
@@ -239,8 +249,11 @@ class Replicator:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
         alone, full = ShortageTimer(started), ShortageTimer(started)
-        job.targets = [owner for owner in self._with_space(job.chunk_id, owners)
-                       if self._alive(owner) and not self._is_avoided(owner)]
+        job.targets = [
+            owner
+            for owner in self._with_space(job.chunk_id, owners)
+            if self._alive(owner) and not self._is_avoided(owner)
+        ]
         self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
         if len(job.targets) == len(owners) >= job.need:
             await self._await_owners(job, started)
@@ -256,14 +269,18 @@ class Replicator:
             reachable = {m for m in candidates if self._reachable(m)}
             alone_s = alone.look(now, len(reachable | job.stored_by.keys()) < job.need)
             roomy = {m for m in reachable if self._has_space(m)}
-            full_s = full.look(now,
-                               len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys()))
+            full_s = full.look(
+                now, len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys())
+            )
             slowdown = self._slowdown(now)
             self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
             # The next member in rank stands in for an owner that is dead, has failed or has stalled.
             stall_s = self.timings.stall_s * slowdown
-            hopeful = sum(1 for m, copy in job.copies.items() if m in job.stored_by or (
-                copy.running and self.flows.silent_s(m, copy.started_at, now) < stall_s))
+            hopeful = sum(
+                1
+                for m, copy in job.copies.items()
+                if m in job.stored_by or (copy.running and self.flows.silent_s(m, copy.started_at, now) < stall_s)
+            )
             last_resorts = {*job.deferred, *self.flows.meter.map.slow, *filter(self._is_avoided, candidates)}
             for member in sorted(candidates, key=lambda m: (self._is_avoided(m), m in last_resorts)):
                 if hopeful >= max(job.need, 0 if member in last_resorts else len(owners) - len(job.deferred)):
@@ -274,14 +291,20 @@ class Replicator:
                     self._start(job, (member,))
                     hopeful += 1
             if alone_s > self.timings.unreachable_deadline_s:
-                raise NotEnoughHolders(f"no quorum: {len(job.stored_by)} of {job.need} other members stored the "
-                                       f"chunk; check `raftmft status`{job.complaints()}")
+                raise NotEnoughHolders(
+                    f"no quorum: {len(job.stored_by)} of {job.need} other members stored the "
+                    f"chunk; check `raftmft status`{job.complaints()}"
+                )
             if full_s > NO_ROOM_S:
-                raise NoSpaceLeft(f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
-                                  "chunk, and the disks of the rest are full")
+                raise NoSpaceLeft(
+                    f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
+                    "chunk, and the disks of the rest are full"
+                )
             if now - started > self.timings.put_deadline_s * (SLOW_LINE_DEADLINES if self._trickles(job, now) else 1):
-                raise NotEnoughHolders(f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
-                                       f"{self.timings.put_deadline_s:g} s; check their disks{job.complaints()}")
+                raise NotEnoughHolders(
+                    f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
+                    f"{self.timings.put_deadline_s:g} s; check their disks{job.complaints()}"
+                )
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
@@ -294,9 +317,14 @@ class Replicator:
         """
         patience_s = min(self.timings.chain_patience_s, self.timings.stall_s, self.timings.put_deadline_s)
         await job.change()
-        while len(job.stored_by) < job.need <= len(job.copies) and self._nursery is not None and all(
+        while (
+            len(job.stored_by) < job.need <= len(job.copies)
+            and self._nursery is not None
+            and all(
                 member in job.stored_by or (copy.running and self._reachable(member) and not self._is_avoided(member))
-                for member, copy in job.copies.items()):
+                for member, copy in job.copies.items()
+            )
+        ):
             now = trio.current_time()
             slowdown = self._slowdown(now)
             if now - started >= patience_s * slowdown:
@@ -312,8 +340,15 @@ class Replicator:
         return [member for member in job.targets if member not in job.deferred] + stand_ins
 
     def _may_lag(self, job: _Job) -> tuple[list[str], list[str]]:
-        others = [m for m in self._ranking(job.chunk_id) if m != self._me and m not in job.targets
-                  and self._alive(m) and self._has_space(m) and not self._is_avoided(m)]
+        others = [
+            m
+            for m in self._ranking(job.chunk_id)
+            if m != self._me
+            and m not in job.targets
+            and self._alive(m)
+            and self._has_space(m)
+            and not self._is_avoided(m)
+        ]
         lagging, stand_ins = self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
         return (lagging, stand_ins) if all(map(self.flows.catches_up, lagging)) else ([], [])
 
@@ -330,8 +365,11 @@ class Replicator:
         """Returns the owners, replacing those whose disks are full with the next members in rank that have space."""
         roomy = [owner for owner in owners if self._has_space(owner)]
         if len(roomy) < len(owners):
-            next_ones = (m for m in self._ranking(chunk_id)
-                         if m != self._me and m not in owners and self._alive(m) and self._has_space(m))
+            next_ones = (
+                m
+                for m in self._ranking(chunk_id)
+                if m != self._me and m not in owners and self._alive(m) and self._has_space(m)
+            )
             roomy += islice(next_ones, len(owners) - len(roomy))
             self.counts["stood_in_for_full"] += 1
         return roomy
@@ -379,8 +417,9 @@ class Replicator:
     async def _deliver(self, job: _Job, route: _Route) -> None:
         try:
             with route.scope:
-                await job.source.send(route.members,
-                                      lambda member, refusal: self._on_result(job, route, member, refusal))
+                await job.source.send(
+                    route.members, lambda member, refusal: self._on_result(job, route, member, refusal)
+                )
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
             for member in sorted(route.left):
@@ -445,10 +484,16 @@ class Replicator:
     async def _find_space(self, job: _Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + self.timings.room_wait_s
-        while (now := trio.current_time()) < give_up and (behind := [
-                member for member, copy in job.copies.items()
-                if copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
-                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s and not self._lags(job, member)]):
+        while (now := trio.current_time()) < give_up and (
+            behind := [
+                member
+                for member, copy in job.copies.items()
+                if copy.running
+                and self._background[member] + job.size > MAX_BACKGROUND_BYTES
+                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s
+                and not self._lags(job, member)
+            ]
+        ):
             for member in behind:
                 self.flows.waits_for(member, now)
             self.counts["held_up"] += 1

@@ -49,8 +49,15 @@ def _key_of(secret: bytes) -> rsa.RSAPrivateKey:
     primes = _probable_primes(secret)
     p, q = next(primes), next(primes)
     d = pow(EXPONENT, -1, math.lcm(p - 1, q - 1))
-    return rsa.RSAPrivateNumbers(p, q, d, rsa.rsa_crt_dmp1(d, p), rsa.rsa_crt_dmq1(d, q), rsa.rsa_crt_iqmp(p, q),
-                                 rsa.RSAPublicNumbers(EXPONENT, p * q)).private_key()
+    return rsa.RSAPrivateNumbers(
+        p,
+        q,
+        d,
+        rsa.rsa_crt_dmp1(d, p),
+        rsa.rsa_crt_dmq1(d, q),
+        rsa.rsa_crt_iqmp(p, q),
+        rsa.RSAPublicNumbers(EXPONENT, p * q),
+    ).private_key()
 
 
 def _probable_primes(secret: bytes) -> Iterator[int]:

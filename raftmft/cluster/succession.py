@@ -90,7 +90,7 @@ def full_chain(files: CertificateFiles) -> Chain:
         return recent
     if not recent or recent[0] not in archived:  # the archive is from an earlier identity of this host
         return recent
-    return (archived[:archived.index(recent[0])] + recent)[-MAX_FULL_CHAIN:]
+    return (archived[: archived.index(recent[0])] + recent)[-MAX_FULL_CHAIN:]
 
 
 def _archive(files: CertificateFiles) -> Path:
@@ -154,5 +154,5 @@ def _statement(cluster_id: str, member: str, old: str, new: str) -> bytes:
 
 def _block(der: bytes, signature: bytes) -> bytes:
     text = base64.b64encode(msgpack.packb([der, signature])).decode()
-    lines = [text[at:at + _LINE_CHARS] for at in range(0, len(text), _LINE_CHARS)]
+    lines = [text[at : at + _LINE_CHARS] for at in range(0, len(text), _LINE_CHARS)]
     return "\n".join([f"-----BEGIN {_LABEL}-----", *lines, f"-----END {_LABEL}-----", ""]).encode()

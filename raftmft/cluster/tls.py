@@ -273,7 +273,7 @@ class TlsStream:
             self.moved_bytes += len(view)
             try:
                 while view:
-                    view = view[self._tls.write(view):]
+                    view = view[self._tls.write(view) :]
             except ssl.SSLError as error:
                 self._broken = True
                 raise trio.BrokenResourceError(f"TLS failed: {_reason(error)}") from None
@@ -372,7 +372,7 @@ class TlsStream:
                 with self._lock:
                     self._unsent = memoryview(self._outgoing.read())
             try:
-                self._unsent = self._unsent[self._sock.send(self._unsent):]
+                self._unsent = self._unsent[self._sock.send(self._unsent) :]
             except BlockingIOError:
                 await trio.lowlevel.wait_writable(self._sock)
                 waited = True
@@ -389,7 +389,7 @@ class TlsStream:
                 self._unsent = memoryview(self._outgoing.read())
         try:
             if self._unsent:
-                self._unsent = self._unsent[self._sock.send(self._unsent):]
+                self._unsent = self._unsent[self._sock.send(self._unsent) :]
         except BlockingIOError:
             return
         except OSError as error:

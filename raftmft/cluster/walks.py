@@ -35,8 +35,11 @@ class Walk:
     tasks run between items, so iterate over a copy of any collection that they change.
     """
 
-    def __init__(self, is_obsolete: Callable[[], bool] = lambda: False,
-                 pause: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint) -> None:
+    def __init__(
+        self,
+        is_obsolete: Callable[[], bool] = lambda: False,
+        pause: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+    ) -> None:
         self.is_obsolete, self._pause = is_obsolete, pause
         self._work = 0
 

@@ -67,8 +67,12 @@ class Distances:
     def relay_delays_s(self, members: Collection[str], leader: str | None) -> dict[str, float]:
         """Returns what distance adds to a request of this member's client, by the member that serves it."""
         own_s = self.extra_s(leader or self.me)
-        return {member: RELAY_FACTOR * relay_s + self._to_leader_s(member, leader)
-                if (relay_s := self.extra_s(member)) else own_s for member in members}
+        return {
+            member: RELAY_FACTOR * relay_s + self._to_leader_s(member, leader)
+            if (relay_s := self.extra_s(member))
+            else own_s
+            for member in members
+        }
 
     def gateway_delays_s(self, members: Collection[str], leader: str | None) -> dict[str, float]:
         """Like `relay_delays_s`, for the client of a gateway, which is assumed to be near the majority."""
@@ -83,20 +87,26 @@ class Distances:
         return self.to_majority_s.get(member, 0.0) + SLOW_LINE_S * (member in self.slow)
 
 
-def locate(round_trips_s: Mapping[str, float], members: Collection[str], voters: Collection[str],
-           slow_lines: Collection[str] = ()) -> Position | None:
+def locate(
+    round_trips_s: Mapping[str, float],
+    members: Collection[str],
+    voters: Collection[str],
+    slow_lines: Collection[str] = (),
+) -> Position | None:
     """Returns this member's report, or None until it has measured a majority. `round_trips_s` includes itself."""
     voters_s, members_s = _to_majority_s(round_trips_s, voters), _to_majority_s(round_trips_s, members)
     if voters_s is None:
         return None
     # If most lines are slow, the cause is at this end.
     slow = sorted(slow_lines)[:MAX_SLOW_LINES] if 2 * len(slow_lines) < len(members) else []
-    return Position(round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)),
-                    tuple(map(_tag, slow)))
+    return Position(
+        round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)), tuple(map(_tag, slow))
+    )
 
 
-def assess(before: Distances, round_trips_s: Mapping[str, float],
-           positions: Mapping[str, Position | None]) -> Distances:
+def assess(
+    before: Distances, round_trips_s: Mapping[str, float], positions: Mapping[str, Position | None]
+) -> Distances:
     """Returns the current distances. `positions` has the report of each live member, including this one."""
     reported = {member: position for member, position in positions.items() if position is not None}
     voters_s = {member: position.voters_us / 1e6 for member, position in reported.items()}
@@ -110,14 +120,24 @@ def assess(before: Distances, round_trips_s: Mapping[str, float],
     slow = frozenset(member for member in positions if tags and _tag(member) in tags)
     if 2 * len(slow) > len(positions):
         slow = frozenset()  # the reports contradict each other
-    return Distances(before.me, round_trips_s, voters_s, base_s, slow, slow | _far(voters_s, before.distant),
-                     slow | _far(members_s, before.outlying))
+    return Distances(
+        before.me,
+        round_trips_s,
+        voters_s,
+        base_s,
+        slow,
+        slow | _far(voters_s, before.distant),
+        slow | _far(members_s, before.outlying),
+    )
 
 
 def _far(figures_s: Mapping[str, float], before: frozenset[str]) -> frozenset[str]:
     least_s = min(figures_s.values(), default=0.0)
-    return frozenset(member for member, figure_s in figures_s.items()
-                     if is_farther(figure_s, least_s, RETURN_SHARE if member in before else 1.0))
+    return frozenset(
+        member
+        for member, figure_s in figures_s.items()
+        if is_farther(figure_s, least_s, RETURN_SHARE if member in before else 1.0)
+    )
 
 
 def _to_majority_s(round_trips_s: Mapping[str, float], group: Collection[str]) -> float | None:

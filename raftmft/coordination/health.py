@@ -122,8 +122,14 @@ class HealthJudge:
         self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
         """Increasing indexes, with the time at which a member first reported each as applied."""
 
-    def assess(self, seen: Mapping[str, MemberView], voters: Collection[str], contacts: Mapping[str, float],
-               now_s: float, leader: str | None = None) -> Assessment:
+    def assess(
+        self,
+        seen: Mapping[str, MemberView],
+        voters: Collection[str],
+        contacts: Mapping[str, float],
+        now_s: float,
+        leader: str | None = None,
+    ) -> Assessment:
         """Takes gossip's view and `RaftStatus.contacts`. Call it every SAMPLE_S."""
         step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
         self._clock_s, self._assessed_s = self._clock_s + step_s, now_s
@@ -138,13 +144,16 @@ class HealthJudge:
                 members[member] = Health(Condition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old")
             else:
                 loads[member] = view.load
-        following = {member for member, load in loads.items()
-                     if _follows(load) and contacts.get(member, 0.0) < SILENT_S}
+        following = {
+            member for member, load in loads.items() if _follows(load) and contacts.get(member, 0.0) < SILENT_S
+        }
         if following:
             self._note_commit(max(loads[member].applied_index for member in following))
         works = {member: load.work for member, load in loads.items() if load.work is not None}
-        highs_ms = (sorted(work.log.high_ms for work in works.values()),
-                    sorted(work.content.high_ms for work in works.values()))
+        highs_ms = (
+            sorted(work.log.high_ms for work in works.values()),
+            sorted(work.content.high_ms for work in works.values()),
+        )
         if leader and leader != self._leader:
             self._leader, self._leads_since_s = leader, self._clock_s
         are_gaps_current = self._clock_s - self._leads_since_s >= limit_s / 2  # else some are the previous leader's
@@ -160,21 +169,31 @@ class HealthJudge:
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
             condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
-            members[member] = Health(condition, reason, _sync_s(work.log) if work else None,
-                                     _sync_s(work.content) if work else None, lag_s)
+            members[member] = Health(
+                condition, reason, _sync_s(work.log) if work else None, _sync_s(work.content) if work else None, lag_s
+            )
         return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
 
     def _conclude(self, members: dict[str, Health], voters: Collection[str], works: list[Work]) -> Assessment:
         working = sum(members[voter].is_working for voter in voters if voter in members)
         has_majority = 2 * working > len(voters)
-        avoided = frozenset(member for member, health in members.items()
-                            if working and health.condition not in (Condition.HEALTHY, Condition.UNREACHABLE))
+        avoided = frozenset(
+            member
+            for member, health in members.items()
+            if working and health.condition not in (Condition.HEALTHY, Condition.UNREACHABLE)
+        )
         failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
         failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
         vote_s = max(sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1], default=0) / 1000
-        return Assessment(members, avoided, failing, failed, has_majority,
-                          min(vote_s, self._stall_s) if vote_s >= LOG_FLOOR_S else 0.0,
-                          max((work.pause_ms for work in works), default=0) / 1000)
+        return Assessment(
+            members,
+            avoided,
+            failing,
+            failed,
+            has_majority,
+            min(vote_s, self._stall_s) if vote_s >= LOG_FLOOR_S else 0.0,
+            max((work.pause_ms for work in works), default=0) / 1000,
+        )
 
     def _note_commit(self, index: int) -> None:
         commits, first_s = self._commits, self._clock_s
@@ -217,21 +236,26 @@ class HealthJudge:
             return None
         return _Finding(record.disk.condition, f"its disk was {record.disk.condition} until {math.ceil(well_s)} s ago")
 
-    def _judge_disk(self, name: str, times: SyncTimes, highs_ms: list[int], floor_s: float,
-                    share: float) -> _Finding | None:
+    def _judge_disk(
+        self, name: str, times: SyncTimes, highs_ms: list[int], floor_s: float, share: float
+    ) -> _Finding | None:
         """`highs_ms` has the sorted times of all members, including this one. `share` scales the limits."""
         usual_s, pending_s = times.usual_ms / 1000, times.pending_ms / 1000
         if usual_s < share * floor_s and pending_s < self._stall_s:
             return None
         majority_s = _of_most_others(highs_ms, times.high_ms) / 1000
         if pending_s >= max(self._stall_s, min(SLOW_FACTOR * majority_s, 2 * self._stall_s)):
-            return _Finding(Condition.STALLED, f"a sync of its {name} disk has been pending for {pending_s:.0f} s",
-                            is_severe=True)
+            return _Finding(
+                Condition.STALLED, f"a sync of its {name} disk has been pending for {pending_s:.0f} s", is_severe=True
+            )
         if usual_s < share * max(floor_s, min(SLOW_FACTOR * majority_s, UNUSABLE_S)):
             return None
         others = f", against {_duration(majority_s)} on most other members" if majority_s < usual_s / 2 else ""
-        return _Finding(Condition.SLOW, f"its {name} disk takes {_duration(usual_s)} per sync{others}",
-                        is_severe=usual_s >= UNUSABLE_S)
+        return _Finding(
+            Condition.SLOW,
+            f"its {name} disk takes {_duration(usual_s)} per sync{others}",
+            is_severe=usual_s >= UNUSABLE_S,
+        )
 
 
 def _of_most_others(ordered: list[int], own: int) -> float:

@@ -27,15 +27,19 @@ class LeaderPlacement:
         if distances.me in distances.distant:
             self._kept_term = term
 
-    def successor(self, term: int, distances: Distances, loads: Mapping[str, Load], working_voters: Collection[str],
-                  now_s: float) -> str | None:
+    def successor(
+        self, term: int, distances: Distances, loads: Mapping[str, Load], working_voters: Collection[str], now_s: float
+    ) -> str | None:
         """Returns the member that should take over now, if any. `loads` has those of the live members."""
         is_upgrading = len({load.version for load in loads.values()}) > 1
         is_wanted = distances.me in distances.distant and term != self._kept_term and not is_upgrading
         since_s = self._suitable_since_s if term == self._term else {}
         self._term = term
-        self._suitable_since_s = {voter: since_s.get(voter, now_s) for voter in working_voters
-                                  if is_wanted and voter not in distances.distant and _can_lead(loads.get(voter))}
+        self._suitable_since_s = {
+            voter: since_s.get(voter, now_s)
+            for voter in working_voters
+            if is_wanted and voter not in distances.distant and _can_lead(loads.get(voter))
+        }
         ready = [voter for voter, at_s in self._suitable_since_s.items() if now_s - at_s >= PATIENCE_S]
         waited_s = now_s - self._tried_s
         if not ready or waited_s < self._pause_s:
@@ -47,5 +51,10 @@ class LeaderPlacement:
 
 def _can_lead(load: Load | None) -> bool:
     """Returns whether the member would keep the leadership, instead of passing it on for another reason."""
-    return (load is not None and load.position is not None and load.mode not in ("draining", "leaving")
-            and not load.has_broken_link and not load.shortage)
+    return (
+        load is not None
+        and load.position is not None
+        and load.mode not in ("draining", "leaving")
+        and not load.has_broken_link
+        and not load.shortage
+    )

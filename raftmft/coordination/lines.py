@@ -68,8 +68,9 @@ class LineMap:
         """Returns a key that sorts near members first."""
         return self.tiers.get(member, 0)
 
-    def may_lag(self, owners: Sequence[str], others: Sequence[str], need: int,
-                most: int) -> tuple[list[str], list[str]]:
+    def may_lag(
+        self, owners: Sequence[str], others: Sequence[str], need: int, most: int
+    ) -> tuple[list[str], list[str]]:
         """Returns the owners that a put should not wait for, and the stand-ins that it needs instead.
 
         `owners` and `others` are the usable members in rank. The put needs `need` copies. `most` is the number of
@@ -102,8 +103,10 @@ class LineMap:
 def map_lines(zones: Mapping[str, str], round_trips_s: Mapping[str, float], rates: Mapping[str, float]) -> LineMap:
     """Ranks the lines to the members in `zones`. One without a measured rate counts as equal to the fastest."""
     fastest = Line(0.0, max(rates.values(), default=math.inf))
-    lines = {member: Line(round_trips_s.get(member, 0.0), rates.get(member, fastest.bytes_per_s), zone)
-             for member, zone in zones.items()}
+    lines = {
+        member: Line(round_trips_s.get(member, 0.0), rates.get(member, fastest.bytes_per_s), zone)
+        for member, zone in zones.items()
+    }
     remote = {member: line for member, line in lines.items() if line.chunk_s or is_farther(line.round_trip_s, 0.0)}
     if not remote:
         return LineMap()

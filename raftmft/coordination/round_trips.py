@@ -82,5 +82,8 @@ class RoundTrips:
 
     def due(self, now_s: float, is_alive: Callable[[str], bool]) -> list[str]:
         """Returns the members that need an extra ping now. Earlier ids come first, so that some finish early."""
-        return [member for member in sorted(self._doubtful)
-                if now_s - self._paths[member].pinged_s >= SPACING_S and is_alive(member)][:MAX_EXTRA_PINGS]
+        return [
+            member
+            for member in sorted(self._doubtful)
+            if now_s - self._paths[member].pinged_s >= SPACING_S and is_alive(member)
+        ][:MAX_EXTRA_PINGS]

@@ -65,9 +65,15 @@ class Candidate(Protocol):
     def weight(self) -> int: ...
 
 
-def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since_report: Mapping[str, int],
-           self_id: str, leader: str | None = None, kept: float = 0.0,
-           delays_s: Mapping[str, float] | None = None) -> str | None:
+def choose(
+    members: Sequence[Candidate],
+    loads: Mapping[str, Load],
+    routed_since_report: Mapping[str, int],
+    self_id: str,
+    leader: str | None = None,
+    kept: float = 0.0,
+    delays_s: Mapping[str, float] | None = None,
+) -> str | None:
     """Returns the id of the member for a new session, or None if no member can serve one.
 
     `loads` has the last load of each live member, including this one. Members that are not in it or have no quorum are
@@ -83,8 +89,12 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
     weights = _near_enough(weights, loads, delays_s)
     evenness = {member: _evenness(loads.get(self_id), loads[member]) for member in weights}
     listeners = max(1.0, LIKE_MINDED_SHARE * sum(evenness[m] if loads[m].activity else 1 for m in weights))
-    scored = scores(weights, loads, {member: count if member == self_id else listeners * count
-                                     for member, count in routed_since_report.items()}, leader)
+    scored = scores(
+        weights,
+        loads,
+        {member: count if member == self_id else listeners * count for member, count in routed_since_report.items()},
+        leader,
+    )
 
     def is_worth_relaying(member: str) -> bool:
         here, there = scored[self_id], scored[member]
@@ -94,19 +104,30 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
         chance = kept * session + CHANCE_DEVIATIONS * math.sqrt((here.sessions + session) * session)
         # A difference in pressure or in weight does not pass by itself.
         gap = max(0.0, min(1.0, here.charge - there.charge))
-        likeness = evenness[member] * (1 - gap ** 2) * min(1.0, weights[self_id] / weights[member]) ** 2
+        likeness = evenness[member] * (1 - gap**2) * min(1.0, weights[self_id] / weights[member]) ** 2
         return here.value - there.value > LOCAL_SLACK_SESSIONS * session + cost + likeness * chance
 
     # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
-    return min(filter(is_worth_relaying, weights) if self_id in weights else weights,
-               key=lambda member: (scored[member].value, member < self_id, member), default=self_id)
+    return min(
+        filter(is_worth_relaying, weights) if self_id in weights else weights,
+        key=lambda member: (scored[member].value, member < self_id, member),
+        default=self_id,
+    )
 
 
-def standing(members: Sequence[Candidate], loads: Mapping[str, Load], self_id: str,
-             leader: str | None = None, delays_s: Mapping[str, float] | None = None) -> Standing | None:
+def standing(
+    members: Sequence[Candidate],
+    loads: Mapping[str, Load],
+    self_id: str,
+    leader: str | None = None,
+    delays_s: Mapping[str, float] | None = None,
+) -> Standing | None:
     """Returns how a gateway should rate this member, or None if it cannot serve. The arguments are as for `choose`."""
-    ranks = {member.id: rank(member, loads[member.id]) for member in members
-             if member.id in loads and not hindrance(member, loads[member.id])}
+    ranks = {
+        member.id: rank(member, loads[member.id])
+        for member in members
+        if member.id in loads and not hindrance(member, loads[member.id])
+    }
     if self_id not in ranks:
         return None
     weights = {member.id: max(1, member.weight) for member in members if ranks.get(member.id) == ranks[self_id]}
@@ -117,8 +138,9 @@ def standing(members: Sequence[Candidate], loads: Mapping[str, Load], self_id: s
     return Standing((2 * is_stalled + is_standby) * len(Disk) + disk, score, STANDARD_WEIGHT / weights[self_id])
 
 
-def _near_enough(weights: dict[str, int], loads: Mapping[str, Load],
-                 delays_s: Mapping[str, float] | None) -> dict[str, int]:
+def _near_enough(
+    weights: dict[str, int], loads: Mapping[str, Load], delays_s: Mapping[str, float] | None
+) -> dict[str, int]:
     """Returns `weights` without the members whose distance costs more than the overload of the nearest ones."""
     if not delays_s or not any(delays_s.values()):
         return weights
@@ -136,8 +158,11 @@ def _evenness(here: Load | None, there: Load) -> float:
     """Returns 1 if clients arrive at another member about as often as here, falling to 0 if none are known to."""
     if here is None or here.activity is None or there.activity is None:
         return 0.0
-    return min(1.0, ARRIVALS_FACTOR * there.activity.arrivals / max(1, here.activity.arrivals),
-               ARRIVALS_FACTOR * (there.activity.burst + 1) / max(1, here.activity.burst))
+    return min(
+        1.0,
+        ARRIVALS_FACTOR * there.activity.arrivals / max(1, here.activity.arrivals),
+        ARRIVALS_FACTOR * (there.activity.burst + 1) / max(1, here.activity.burst),
+    )
 
 
 def hindrance(member: Candidate, load: Load) -> str:
@@ -179,8 +204,14 @@ class Router:
         """Returns `Activity.arrivals` and `Activity.burst` for this member."""
         return round(self._arrivals.at(now)), round(self._burst.at(now))
 
-    def route(self, members: Sequence[Candidate], loads: Mapping[str, Load], leader: str | None,
-              now: float, delays_s: Mapping[str, float] | None = None) -> str | None:
+    def route(
+        self,
+        members: Sequence[Candidate],
+        loads: Mapping[str, Load],
+        leader: str | None,
+        now: float,
+        delays_s: Mapping[str, float] | None = None,
+    ) -> str | None:
         """Like `choose`, and counts the session as routed. `loads` has this member's current load."""
         routed, mine = self._routed.counts(loads, now), loads[self._me]
         if mine.activity is not None and mine.sessions <= mine.activity.idle_sessions:

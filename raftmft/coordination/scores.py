@@ -62,8 +62,9 @@ def charge_for_full_pressure(sessions: Collection[float]) -> float:
     return BUSY_SESSIONS + sum(sessions) / max(1, len(sessions))
 
 
-def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Mapping[str, float],
-           leader: str | None = None) -> dict[str, Score]:
+def scores(
+    weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Mapping[str, float], leader: str | None = None
+) -> dict[str, Score]:
     """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack.
 
     A member before version 0.4.0 does not report its activity. To compare like with like, all sessions then count as
@@ -72,14 +73,24 @@ def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Ma
     activities = {member: activity for member in weights if (activity := loads[member].activity) is not None}
     shared_host = _shared_percent([(one.host_id, one.host_percent) for one in activities.values()])
     shared_quota = _shared_percent([(one.quota_id, one.quota_percent) for one in activities.values()])
-    pressures = {member: max((activity.workers_percent / 100, "workers"), (activity.node_percent / 100, "node"),
-                             ((activity.host_percent - shared_host) / 100, "host"),
-                             ((activity.quota_percent - shared_quota) / 100, "quota"),
-                             (activity.lag_ms / FULL_LAG_MS, "lag")) for member, activity in activities.items()}
+    pressures = {
+        member: max(
+            (activity.workers_percent / 100, "workers"),
+            (activity.node_percent / 100, "node"),
+            ((activity.host_percent - shared_host) / 100, "host"),
+            ((activity.quota_percent - shared_quota) / 100, "quota"),
+            (activity.lag_ms / FULL_LAG_MS, "lag"),
+        )
+        for member, activity in activities.items()
+    }
     typical = sorted(pressures.values())[(len(pressures) - 1) // 2][0] if pressures else 0.0
     idle = {member: activities[member].idle_sessions if len(activities) == len(weights) else 0 for member in weights}
-    sessions = {member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
-                * STANDARD_WEIGHT / max(1, weight) for member, weight in weights.items()}
+    sessions = {
+        member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
+        * STANDARD_WEIGHT
+        / max(1, weight)
+        for member, weight in weights.items()
+    }
     full_charge = charge_for_full_pressure(sessions.values())
     leader_share = min(MAX_LEADER_SHARE, LEADER_SHARE_PER_MEMBER * max(0, len(weights) - 2))
 
@@ -92,8 +103,11 @@ def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Ma
         if busy >= SATURATED and busyness(typical) <= TYPICAL_AT_MOST:
             busy *= SATURATED_FACTOR
         are_active = len(activities) == len(weights) and load.sessions - idle[member] > IDLE_SHARE * idle[member]
-        largest, cause = max((sessions[member], "transfers" if are_active else "sessions"),
-                             (busy * full_charge, resource), (leading * full_charge, "leader"))
+        largest, cause = max(
+            (sessions[member], "transfers" if are_active else "sessions"),
+            (busy * full_charge, resource),
+            (leading * full_charge, "leader"),
+        )
         charge = busy + leading
         return Score(sessions[member] + charge * full_charge, cause if largest else "idle", sessions[member], charge)
 

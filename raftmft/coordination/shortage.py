@@ -16,9 +16,9 @@ class Shortage(IntEnum):
 
 EFFECTS = {
     Shortage.SEVERE: "the disk reserve is almost used up, so clients can only log in, list and delete; delete files or "
-                     "enlarge the disks",
+    "enlarge the disks",
     Shortage.CRITICAL: "the disk reserve is almost used up, so clients can only log in, list and delete, and frequent "
-                       "logins are refused; delete files or enlarge the disks",
+    "logins are refused; delete files or enlarge the disks",
 }
 
 

@@ -267,8 +267,7 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A change in the view. `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new report.
-    """
+    """A change in the view. `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new report."""
 
     member: str
     what: str
@@ -316,8 +315,15 @@ Outgoing = list[tuple[str, Message]]
 class Membership:
     """One member's view of the others. It is not thread-safe, and no method blocks."""
 
-    def __init__(self, me: str, *, incarnation: int, chance: Chance, timing: Timing | None = None,
-                 round_trip_s: Callable[[str], float] = lambda member: 0.0) -> None:
+    def __init__(
+        self,
+        me: str,
+        *,
+        incarnation: int,
+        chance: Chance,
+        timing: Timing | None = None,
+        round_trip_s: Callable[[str], float] = lambda member: 0.0,
+    ) -> None:
         """`incarnation` should be greater than in any earlier run, for example the boot time in milliseconds, so that
         the others notice a restart immediately. If it is not, the first contact corrects it.
         """
@@ -399,8 +405,11 @@ class Membership:
             news = [self._rumour(member, peer) for member, peer in died.items()]
             out += [(member, self.ping(member, news)) for member in self._peers]
         if self._clock >= self._next_probe:
-            out += [(helper, self._say(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)]))
-                    for member, peer in self._suspects.items() for helper in self._helpers(member)[:1]]
+            out += [
+                (helper, self._say(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)]))
+                for member, peer in self._suspects.items()
+                for helper in self._helpers(member)[:1]
+            ]
         self._follow_probe(out)
         out += [(member, self.ping(member)) for member in self._suspects]
         if self._clock >= self._next_probe:
@@ -470,13 +479,15 @@ class Membership:
         elif self._clock >= probe.help_at and not probe.helped:
             probe.helped = True
             out.append((probe.target, self._say(probe.target, Kind.PING, probe.number, probe.target)))
-            out += [(helper, self._say(helper, Kind.PING_REQUEST, probe.number, probe.target))
-                    for helper in self._helpers(probe.target)]
+            out += [
+                (helper, self._say(helper, Kind.PING_REQUEST, probe.number, probe.target))
+                for helper in self._helpers(probe.target)
+            ]
 
     def _helpers(self, target: str) -> list[str]:
         helpers = [member for member, peer in self._peers.items() if member != target and peer.state is State.ALIVE]
         self._chance.shuffle(helpers)
-        return helpers[:self._timing.helpers]
+        return helpers[: self._timing.helpers]
 
     def _next_target(self) -> str | None:
         self._probes += 1
@@ -554,7 +565,7 @@ class Membership:
         if addressee is not None and (addressee.state is not State.ALIVE or addressee.behind):
             rumours.append(self._rumour(to, addressee))
         limit = RUMOUR_FACTOR * len(self._peers).bit_length()
-        rumours += news[:MAX_RUMOURS - len(rumours)]
+        rumours += news[: MAX_RUMOURS - len(rumours)]
         for queue in (self._urgent, self._reports):
             said = {to, *self._suspects, *(rumour.member for rumour in rumours)}
             for member in list(islice((m for m in queue if m not in said), MAX_RUMOURS - len(rumours))):

@@ -87,18 +87,21 @@ Handlers = dict[type[Command], Handler]
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def command(wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN, *,
-            in_plan: InPlan = InPlan.NEVER) -> Callable[[type[_C]], type[_C]]:
+def command(
+    wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN, *, in_plan: InPlan = InPlan.NEVER
+) -> Callable[[type[_C]], type[_C]]:
     """Declares a command, as a frozen dataclass with slots.
 
     `wire_number` identifies the command in the log and in peer messages. It is never changed or reused, and a command
     with different fields needs a new number. The command is refused while the cluster is below `feature_level`.
     """
+
     def declare(cls: type[_C]) -> type[_C]:
         declared = dataclass(frozen=True, slots=True)(cls)
         declared.wire_number, declared.feature_level, declared.frees = wire_number, feature_level, frees
         declared.in_plan = in_plan
         return declared
+
     return declare
 
 

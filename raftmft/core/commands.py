@@ -50,6 +50,7 @@ from raftmft.core.web_accounts.commands import *
 
 COMMANDS: dict[int, type[Command]] = by_wire_number(globals().values())
 """All commands by their wire numbers."""
-FILE_COMMANDS = frozenset(kind for kind in COMMANDS.values()
-                          if kind.__module__ == _file_commands.__name__ or kind is ImportEntry)
+FILE_COMMANDS = frozenset(
+    kind for kind in COMMANDS.values() if kind.__module__ == _file_commands.__name__ or kind is ImportEntry
+)
 """The commands with which sessions and imports read and change files. They are by far the most frequent ones."""

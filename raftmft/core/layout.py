@@ -77,14 +77,21 @@ def log_triggers(source: int, logged: Logged) -> Iterator[str]:
     has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
     update = f"UPDATE OF {logged.key}, size, ids, {logged.columns}".rstrip(", ")
     for name, event, row, delta, also in (
-            ("inserted", "INSERT", "new", 1, ""), ("deleted", "DELETE", "old", -1, ""),
-            ("gained", update, "new", 1, has_changed), ("lost", update, "old", -1, has_changed)):
-        chain = (f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
-                 f"@.{logged.key} % {CHAIN_MODULUS} * 8191 + {delta} * @.size) % {CHAIN_MODULUS}")
+        ("inserted", "INSERT", "new", 1, ""),
+        ("deleted", "DELETE", "old", -1, ""),
+        ("gained", update, "new", 1, has_changed),
+        ("lost", update, "old", -1, has_changed),
+    ):
+        chain = (
+            f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
+            f"@.{logged.key} % {CHAIN_MODULUS} * 8191 + {delta} * @.size) % {CHAIN_MODULUS}"
+        )
         numbers = f"{delta}, {logged.position}, {source}, {values}"
-        yield (f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
-               f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
-               f"VALUES (NULL, {chain}, {numbers}, @.ids, {echo_of(numbers, '@.ids')}); END").replace("@", row)
+        yield (
+            f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
+            f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
+            f"VALUES (NULL, {chain}, {numbers}, @.ids, {echo_of(numbers, '@.ids')}); END"
+        ).replace("@", row)
 
 
 def stamp_triggers(table: str, position: str, columns: str) -> Iterator[str]:
@@ -93,14 +100,18 @@ def stamp_triggers(table: str, position: str, columns: str) -> Iterator[str]:
     # state that was rolled back does not reach the same stamp by other changes. hex(hex()) has only decimal digits.
     update = f"UPDATE OF size, ids, {columns}"
     for event, row in (("INSERT", "new"), ("DELETE", "old"), (update, "old"), (update, "new")):
-        yield (f"CREATE TRIGGER stamp_{table}_{event.split()[0].lower()}_{row} AFTER {event} ON {table} "
-               f"WHEN {row}.size > 0 BEGIN INSERT INTO content_stamps "
-               f"VALUES ({position.format(row=row)} >> {SPAN_BITS}, {row}.size + "
-               f"CAST(hex(hex(substr({row}.ids, -4))) AS INTEGER)) "
-               f"ON CONFLICT (span) DO UPDATE SET stamp = (stamp + excluded.stamp) % {STAMP_LIMIT}; END")
+        yield (
+            f"CREATE TRIGGER stamp_{table}_{event.split()[0].lower()}_{row} AFTER {event} ON {table} "
+            f"WHEN {row}.size > 0 BEGIN INSERT INTO content_stamps "
+            f"VALUES ({position.format(row=row)} >> {SPAN_BITS}, {row}.size + "
+            f"CAST(hex(hex(substr({row}.ids, -4))) AS INTEGER)) "
+            f"ON CONFLICT (span) DO UPDATE SET stamp = (stamp + excluded.stamp) % {STAMP_LIMIT}; END"
+        )
 
 
 def upgraded_default(option: str, value: str) -> str:
     """Returns the statement that gives an option another default, unless the cluster is just being created."""
-    return (f"INSERT INTO settings SELECT 'default.{option}', '{value}' WHERE EXISTS (SELECT 1 FROM users) "
-            "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))")
+    return (
+        f"INSERT INTO settings SELECT 'default.{option}', '{value}' WHERE EXISTS (SELECT 1 FROM users) "
+        "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))"
+    )

@@ -58,8 +58,27 @@ from raftmft.core.web_accounts import tables as web_accounts
 
 LEVEL = "feature_level"
 """The key of the current feature level in the `settings` table."""
-_DOMAINS = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-            web_accounts, connections, pulls, recalls, imports, gateways, mail, as2)
+_DOMAINS = (
+    machine,
+    members,
+    identity,
+    fs,
+    audit,
+    retention,
+    rules,
+    inspection,
+    backup,
+    expectations,
+    links,
+    web_accounts,
+    connections,
+    pulls,
+    recalls,
+    imports,
+    gateways,
+    mail,
+    as2,
+)
 TABLES = tuple(table for domain in _DOMAINS for layout in domain.LAYOUTS.values() for table in layout.tables)
 """The tables of all levels."""
 
@@ -80,8 +99,9 @@ class Features:
     """The levels that a program supports: BASELINE and the following ones, without gaps."""
 
     def __init__(self, levels: Sequence[Level]) -> None:
-        assert [level.number
-                for level in levels] == list(range(BASELINE, BASELINE + len(levels))), "levels have no gaps"
+        assert [level.number for level in levels] == list(range(BASELINE, BASELINE + len(levels))), (
+            "levels have no gaps"
+        )
         assert not levels[0].changes, "all begin with the first level, without being raised"
         self._levels = tuple(levels)
 
@@ -100,8 +120,9 @@ class Features:
 
     def tables(self, level: int) -> dict[str, str]:
         """Maps all tables of a state at `level`, in digest order, to the order of their rows."""
-        return {name: order for step in (INITIAL, *self.between(BASELINE, level)) for name,
-                order in step.tables.items()}
+        return {
+            name: order for step in (INITIAL, *self.between(BASELINE, level)) for name, order in step.tables.items()
+        }
 
 
 def _collect(number: int, brings: str) -> Level:
@@ -112,8 +133,9 @@ def _collect(number: int, brings: str) -> Level:
         # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
         # A table of the same level therefore needs all its columns in CREATE TABLE.
         changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
-    tables = sorted((table for layout in layouts for table in layout.tables),
-                    key=lambda table: (table.position, table.name))
+    tables = sorted(
+        (table for layout in layouts for table in layout.tables), key=lambda table: (table.position, table.name)
+    )
     return Level(number, brings, changes, {table.name: table.order_by for table in tables if table.order_by})
 
 
@@ -121,8 +143,11 @@ INITIAL = _collect(BASELINE, "the tables of a new state")
 """A new state is created with this layout. The first level is never raised, so it has no changes in LEVELS."""
 LEVELS: tuple[Level, ...] = (
     Level(BASELINE, "all that the first release has"),
-    _collect(ENCRYPTION, "the option session.keepalive_s; exclusive create holds the name; zones; "
-                     "damaged members come back; content is encrypted on disks"),
+    _collect(
+        ENCRYPTION,
+        "the option session.keepalive_s; exclusive create holds the name; zones; "
+        "damaged members come back; content is encrypted on disks",
+    ),
     _collect(ADMIN_PANEL, "administrators sign in to the control panel"),
     _collect(SHARING, "groups, shared folders, directories, limits, bans for guessing"),
     _collect(AUTOMATION, "rules and events, inspection of uploads, retention, evidence"),
@@ -134,8 +159,11 @@ LEVELS: tuple[Level, ...] = (
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
     _collect(RELEASE_0_4, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
-    _collect(RELEASE_0_5, "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
-                          "logins and uploads, selection by path, reconciling imports, and AS2"),
+    _collect(
+        RELEASE_0_5,
+        "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
+        "logins and uploads, selection by path, reconciling imports, and AS2",
+    ),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
@@ -143,11 +171,15 @@ CURRENT = Features(LEVELS)
 
 def not_yet(level: int, present: int) -> str:
     """Returns the error message for a request that needs a higher level than the cluster's."""
-    return (f"this needs feature level {level} and the cluster is at level {present}: upgrade the members that do not "
-            "know it first, see raftmft member list")
+    return (
+        f"this needs feature level {level} and the cluster is at level {present}: upgrade the members that do not "
+        "know it first, see raftmft member list"
+    )
 
 
 def too_old(level: int, known: int) -> str:
     """Returns the error message for a program that does not support the cluster's level."""
-    return (f"the cluster is at feature level {level} and this program knows level {known} only: run a version that "
-            f"knows level {level}, as the other members do (a cluster cannot go back)")
+    return (
+        f"the cluster is at feature level {level} and this program knows level {known} only: run a version that "
+        f"knows level {level}, as the other members do (a cluster cannot go back)"
+    )

@@ -51,16 +51,18 @@ class Lookup:
 
     def names(self, scope: bytes) -> list[str]:
         """Returns the sorted names of the items in a scope, whatever their prefixes."""
-        return sorted({name for name, in self._select("name", "scope = ?", scope)})
+        return sorted({name for (name,) in self._select("name", "scope = ?", scope)})
 
     def first(self, scope: bytes) -> str | None:
         """Returns the name of one item in a scope, or None if it is empty."""
-        return next((name for name, in self._select("name", "scope = ? ORDER BY prefix, name LIMIT 1", scope)), None)
+        return next((name for (name,) in self._select("name", "scope = ? ORDER BY prefix, name LIMIT 1", scope)), None)
 
     def scopes_below(self, beginning: bytes) -> list[bytes]:
         """Returns the scopes that begin with these bytes and are not empty."""
-        return [scope for scope, in self._select("DISTINCT scope", "scope >= ? AND scope < ?", beginning,
-                                                 beginning + b"\xff")]
+        return [
+            scope
+            for (scope,) in self._select("DISTINCT scope", "scope >= ? AND scope < ?", beginning, beginning + b"\xff")
+        ]
 
     def matching(self, scope: bytes, file_name: bytes | None) -> list[str]:
         """Returns the items in a scope whose prefix a lowercase name has, in any order. None stands for any name.
@@ -76,14 +78,19 @@ class Lookup:
         if file_name is None:
             return self.names(scope)
         prefixes = [file_name[:length] for length in range(MAX_PREFIX_BYTES + 1)]
-        return [name for name, in self._select("name", f"scope = ? AND prefix IN ({','.join('?' * len(prefixes))})",
-                                               scope, *prefixes)]
+        return [
+            name
+            for (name,) in self._select(
+                "name", f"scope = ? AND prefix IN ({','.join('?' * len(prefixes))})", scope, *prefixes
+            )
+        ]
 
     def is_crowded(self, keys: Iterable[Key], limit: int) -> bool:
         """Returns whether more than `limit` items have one of these keys. It is False below feature level 13."""
         return self.is_replicated and any(
             self._select("1", "scope = ? AND prefix = ? LIMIT 1 OFFSET ?", scope, prefix[:MAX_PREFIX_BYTES], limit)
-            for scope, prefix in keys)
+            for scope, prefix in keys
+        )
 
     def forget(self) -> None:
         """Drops everything that is kept in memory."""
@@ -95,8 +102,9 @@ class Lookup:
         """Replaces the keys of an item. Without keys, it removes the item."""
         self.forget()
         if self.is_replicated:
-            self._state.db.execute("DELETE FROM lookups INDEXED BY lookups_by_name WHERE name = ? AND kind = ?",
-                                   (name, self._kind))
+            self._state.db.execute(
+                "DELETE FROM lookups INDEXED BY lookups_by_name WHERE name = ? AND kind = ?", (name, self._kind)
+            )
             self._insert(self._state.db, [(name, keys)])
 
     def fill(self) -> None:
@@ -104,20 +112,27 @@ class Lookup:
         self._insert(self._state.db, self._items())
 
     def _insert(self, db: sqlite3.Connection, items: Iterable[tuple[str, Iterable[Key]]]) -> None:
-        db.executemany("INSERT OR IGNORE INTO lookups VALUES (?,?,?,?)", sorted(
-            (self._kind, scope, prefix[:MAX_PREFIX_BYTES], name) for name, keys in items for scope, prefix in keys))
+        db.executemany(
+            "INSERT OR IGNORE INTO lookups VALUES (?,?,?,?)",
+            sorted(
+                (self._kind, scope, prefix[:MAX_PREFIX_BYTES], name) for name, keys in items for scope, prefix in keys
+            ),
+        )
 
     def _select(self, columns: str, condition: str, *values: object) -> list[Any]:
         db = self._state.db if self.is_replicated else self._built()
-        return db.execute(f"SELECT {columns} FROM lookups WHERE kind = ? AND {condition}",
-                          (self._kind, *values)).fetchall()
+        return db.execute(
+            f"SELECT {columns} FROM lookups WHERE kind = ? AND {condition}", (self._kind, *values)
+        ).fetchall()
 
     def _built(self) -> sqlite3.Connection:
         if (db := self._in_memory) is None:
             db = self._in_memory = sqlite3.connect(":memory:", check_same_thread=False)
             weakref.finalize(self, db.close)
-            db.execute("CREATE TABLE lookups (kind, scope, prefix, name, PRIMARY KEY (kind, scope, prefix, name)) "
-                       "WITHOUT ROWID")
+            db.execute(
+                "CREATE TABLE lookups (kind, scope, prefix, name, PRIMARY KEY (kind, scope, prefix, name)) "
+                "WITHOUT ROWID"
+            )
         if not self._is_built:
             with db:
                 db.execute("DELETE FROM lookups")

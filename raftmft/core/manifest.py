@@ -82,8 +82,12 @@ class Manifest:
         chunks = chunk_count(self.size)
         listed = indexed(chunks, self.depth)
         index, data = index_count(listed), chunks - listed
-        if index > INLINE_IDS or data > INLINE_IDS or len(self.ids) != (index + data) * ID_SIZE or (
-                self.depth == 2 and not index):
+        if (
+            index > INLINE_IDS
+            or data > INLINE_IDS
+            or len(self.ids) != (index + data) * ID_SIZE
+            or (self.depth == 2 and not index)
+        ):
             return f"{len(self.ids)} bytes of ids do not fit size {self.size} at depth {self.depth}"
         return None
 

@@ -12,15 +12,29 @@ from raftmft.text.display import one_line
 MAX_NAME_BYTES = 255
 MAX_PATH_BYTES = 4096
 MAX_USER_NAME_BYTES = 64
-NAME_RULE = ("1 to 64 bytes of printable characters, without slash, backslash or colon, not beginning with '.' or '-' "
-             "nor with a space at either end")
+NAME_RULE = (
+    "1 to 64 bytes of printable characters, without slash, backslash or colon, not beginning with '.' or '-' "
+    "nor with a space at either end"
+)
 USER_NAME_RULE = f"a user name has {NAME_RULE}"
 _NAMES_NO_ENTRY = (b".", b"..")
 # Ranges of unprintable or misleading code points. They are listed explicitly because str.isprintable() depends on the
 # Unicode tables of the Python version, and all members must reach the same decision.
-_UNPRINTABLE = ((0x00, 0x1F), (0x7F, 0xA0), (0xAD, 0xAD), (0x200B, 0x200F), (0x2028, 0x202F), (0x205F, 0x206F),
-                (0xD800, 0xDFFF), (0xE000, 0xF8FF), (0xFDD0, 0xFDEF), (0xFEFF, 0xFEFF), (0xFFF0, 0xFFFB),
-                (0xFFFE, 0xFFFF), (0xE0000, 0x10FFFF))
+_UNPRINTABLE = (
+    (0x00, 0x1F),
+    (0x7F, 0xA0),
+    (0xAD, 0xAD),
+    (0x200B, 0x200F),
+    (0x2028, 0x202F),
+    (0x205F, 0x206F),
+    (0xD800, 0xDFFF),
+    (0xE000, 0xF8FF),
+    (0xFDD0, 0xFDEF),
+    (0xFEFF, 0xFEFF),
+    (0xFFF0, 0xFFFB),
+    (0xFFFE, 0xFFFF),
+    (0xE0000, 0x10FFFF),
+)
 _ESCAPED = re.compile(r"\\(?:\\|x[89a-f][0-9a-f]|u[0-9a-f]{4}|)")
 _NUMBER = re.compile(rb"(?<=.) \(\d\d?\)\Z", re.DOTALL)
 _EXTENSION = re.compile(rb"(?<=.)((\.[A-Za-z]\w{0,3})?\.\w{1,16})?\Z", re.DOTALL)
@@ -51,6 +65,7 @@ def text_of(name: bytes) -> str:
 
 def bytes_of(text: str) -> bytes:
     r"""Reverses `text_of`. Unescaped characters are taken literally. Raises ValueError for a stray backslash."""
+
     def one(match: re.Match[str]) -> str:
         escape = match[0]
         if escape == "\\\\":
@@ -60,6 +75,7 @@ def bytes_of(text: str) -> bytes:
         if len(escape) == 6:
             return chr(int(escape[2:], 16))
         raise ValueError(f"{text!r} has a backslash that escapes nothing")
+
     return _ESCAPED.sub(one, text).encode("utf-8", "surrogateescape")
 
 
@@ -72,7 +88,7 @@ def numbered(name: bytes, number: int) -> bytes:
     """Returns a name like "report (2).pdf", for a file whose own name is in use."""
     extension = _EXTENSION.search(name)
     assert extension is not None, "the pattern matches the end of any name"
-    stem, ending = _NUMBER.sub(b"", name[:extension.start()]), b" (%d)%b" % (number, extension[0])
+    stem, ending = _NUMBER.sub(b"", name[: extension.start()]), b" (%d)%b" % (number, extension[0])
     size = MAX_NAME_BYTES - len(ending)
     while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:  # a UTF-8 sequence must not be split
         size -= 1

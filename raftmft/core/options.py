@@ -123,6 +123,7 @@ def _whole(low: int, high: int) -> Callable[[str], int]:
         if not text.isascii() or not text.isdigit() or len(text) > 18 or not low <= int(text) <= high:
             raise ValueError(text)
         return int(text)
+
     return parse
 
 
@@ -182,6 +183,7 @@ def _one_of(*words: str) -> Callable[[str], str]:
         if text not in words:
             raise ValueError(text)
         return text
+
     return parse
 
 
@@ -229,227 +231,671 @@ TLS_CIPHERS_KEY = "tls.ciphers"
 TOTP_KEY, TRASH_KEY = "login.totp_required", "trash.default_s"
 TRASH_LIMIT_KEY = "trash.default_max_bytes"
 
-OPTIONS: dict[str, Option] = {option.key: option for option in (
-    Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
-           "number of copies of each chunk, limited by the number of members that store content; the default is the "
-           "number that the cluster was created with", _whole(1, MAX_REPLICAS)),
-    Option("proxy.trusted", "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
-           "networks of the load balancers whose PROXY protocol headers are trusted", _networks,
-           lambda networks: ",".join(map(str, networks))),
-    Option("login.max_startups", "startups", "100:30:300",
-           f"start:rate:full with 1 <= start <= full <= {MAX_STARTUPS} and a rate of 1 to 100 percent",
-           "limit on each node's unauthenticated connections: at most `start` begin their handshakes at once, at most "
-           "`full` are open, and others wait in the login queue; at `full`, stalled connections are dropped, at most "
-           "`rate` percent at a time",
-           _startups, lambda s: f"{s.start}:{s.rate}:{s.full}"),
-    Option("login.rate_per_address", "int", "30", f"a whole number, 1 to {MAX_RATE}",
-           "maximum number of new connections per second from one address to one node; others wait in the login queue",
-           _whole(1, MAX_RATE)),
-    Option("login.limit_s", "int", "30", "a whole number, 1 to 3600",
-           "seconds that a client has to log in before it is disconnected, not counting the login queue",
-           _whole(1, 3600)),
-    Option(KEEPALIVE_KEY, "int", "0", "a whole number, 0 to 86400",
-           "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
-           "disconnected; 0 disables keepalives", _whole(0, 86_400), level=ENCRYPTION),
-    Option("dedup.scope", "word", "home", "home or cluster",
-           "whether identical content is stored once per home or once in the whole cluster; with cluster, a user can "
-           "infer from the duration of an upload that another user has the same content", _one_of("home", "cluster")),
-    Option(ENCRYPTION_KEY, "word", OFF, "on or off",
-           "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
-           "files before feature level 2", _one_of(ON, OFF), level=ENCRYPTION),
-    Option(OPENS_KEY, "word", STRICT, "strict, journaled or relaxed",
-           "when opening a file for reading is recorded in the audit log: with strict, before the client gets a "
-           "response; with journaled, on the node's disk before the response and in the log within 1 second, so the "
-           "records of a node's last second are lost only with its disk; with relaxed, within 1 second, so they can "
-           "be lost if the node crashes", _one_of(STRICT, JOURNALED, RELAXED)),
-    Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
-           "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
-           "0 disables packing", _whole(0, 100_000_000), level=AUTOMATION),
-    Option(GC_AUDIT_KEY, "int", "30", "a whole number, 0 to 3650",
-           "days after which each member compares its reference counts with all files again; with 0, an audit runs "
-           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=RELEASE_0_4),
-    Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
-           "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
-           "'raftmft scrub --now' starts it", _whole(0, 3650), level=ENCRYPTION),
-    Option(REPAIR_KEY, "int", "600", "a whole number, 0 to 31536000",
-           "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
-           "only when the member is removed", _whole(0, 31_536_000), level=ENCRYPTION),
-    Option(REPAIR_RATE_KEY, "size", "0", "bytes a second, like 100MB",
-           "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
-           _rate, level=RELEASE_0_4),
-    Option(TRANSPORT_KEY, "word", "tls", "tls or direct",
-           "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
-           "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
-           "content key ever leaks", _one_of("tls", DIRECT), level=RELEASE_0_4),
-    Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
-           "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
-           "compat adds SHA-1 for old clients", _one_of(*SERVED)),
-    Option(IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
-           "seconds of inactivity after which an administrator is signed out of the control panel",
-           _whole(60, 43_200), level=ADMIN_PANEL),
-    Option(SESSIONS_KEY, "int", "0", "a whole number, 0 to 1000000",
-           "maximum number of concurrent sessions in the whole cluster; 0 means no limit", _whole(0, 1_000_000),
-           level=SHARING),
-    *(Option(key, "size", "0", "bytes a second, like 100MB",
-             f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit", _rate, level=SHARING)
-      for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))),
-    Option(BAN_AFTER_KEY, "int", "20", "a whole number, 0 to 1000",
-           "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
-           "is the default in clusters that had users before feature level 4", _whole(0, 1000), level=SHARING),
-    Option(WINDOW_KEY, "int", "600", "a whole number, 1 to 86400",
-           "seconds for which a failed login attempt counts toward a ban", _whole(1, 86_400), level=SHARING),
-    Option(BAN_KEY, "int", "600", "a whole number, 1 to 86400",
-           "seconds that the first automatic ban of an address lasts; each further ban is twice as long, up to a day",
-           _whole(1, 86_400), level=SHARING),
-    Option(ALWAYS_KEY, "networks", "127.0.0.0/8,::1/128", f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
-           "networks that brute-force protection never delays or bans",
-           lambda text: _networks("" if text == "none" else text),
-           lambda networks: ",".join(map(str, networks)) or "none", SHARING),
-    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128",
-           "minimum number of characters in a user's new password, including one that an administrator sets",
-           _whole(1, 128), level=SHARING),
-    Option(CHOSEN_LENGTH_KEY, "int", str(DEFAULT_CHOSEN_LENGTH), "a whole number, 1 to 128",
-           "minimum number of characters in a password that users choose themselves, for their account or for a link "
-           "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
-           "before feature level 14", _whole(1, 128), level=RELEASE_0_5),
-    Option(PASSWORD_CACHE_KEY, "int", "90000", "a whole number, 0 to 2592000",
-           "seconds after its last use for which a node remembers a verified password, as a keyed hash in memory; "
-           "changes to the account still take effect immediately; 0 verifies every login with the slow hash",
-           _whole(0, 30 * 86_400), level=RELEASE_0_5),
-    Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
-           "minimum number of character classes in a user's new password; the classes are lowercase letters, "
-           "uppercase letters, digits and other characters", _whole(1, 4), level=SHARING),
-    Option(HOSTS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
-           "loopback addresses, link-local addresses and members' own ports that rules and connections may use; such "
-           "destinations are otherwise blocked", hosts_of, ",".join, AUTOMATION),
-    Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
-           "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
-           _whole(1, 1_000_000), level=AUTOMATION),
-    Option(BATCH_WAIT_KEY, "int", "14400", "a whole number, 1 to 31536000",
-           "seconds for which a batch may wait for its marker, or after that for its start, before status reports it",
-           _whole(1, 31_536_000), level=RELEASE_0_5),
-    Option(TEMPORARY_KEY, "patterns", temporary_names.DEFAULT,
-           f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
-           "temporary file names that clients upload to before they rename the file; the upload counts as finished "
-           "only when the file gets its final name", temporary_names.TemporaryNames.parse, level=EVENT_ORDER),
-    Option(DIRECTORIES_KEY, "int", "1000000", "a whole number, 0 (no limit) or more",
-           "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
-           "limit, and is the default in clusters that had users before feature level 7", _whole(0, MAX_DIRECTORIES),
-           level=SAFE_TRASH),
-    Option(INLINE_KEY, "word", ON, "on or off",
-           "whether a file of under 1 MiB is uploaded as a single Raft log entry, which is about twice as fast; "
-           "an exclusive create then does not notice another session's plain open that is under a second old; off is "
-           "the default in clusters that had users before feature level 8", _one_of(ON, OFF), level=SMALL_FILES),
-    Option(READS_KEY, "word", "strict", "strict or leased",
-           "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
-           "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
-           "writes", _one_of("strict", LEASED), level=SMALL_FILES),
-    Option(PUBLIC_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
-           "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
-           "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, EXPECTED_FILES),
-    Option(PUBLIC_URL_KEY, "url", "", "https://HOST or https://HOST:PORT, or nothing",
-           "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
-           "connection sheets, single sign-on and the cluster's own certificate",
-           lambda text: text and https_origin_of(text), level=WEB_ACCESS),
-    Option(HTTPS_PROXIES_KEY, "networks", "",
-           f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
-           "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
-           "address, and are never banned automatically", _proxies, lambda networks: ",".join(map(str, networks)),
-           RELEASE_0_4),
-    Option(SITE_NAME_KEY, "text", "", f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
-           "the name that the web client shows on every page, such as that of your organization", _site_name,
-           level=WEB_ACCESS),
-    Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
-           "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
-           parse_protocols, ",".join, WEB_ACCESS),
-    Option(USER_IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
-           "seconds of inactivity after which a user is signed out of the web client; a running transfer counts as "
-           "activity", _whole(60, 43_200), level=WEB_ACCESS),
-    Option(SELF_SERVICE_KEY, "word", ON, "on or off",
-           "whether users can change their own password, SSH keys and second factor, and create API keys",
-           _one_of(ON, OFF), level=WEB_ACCESS),
-    Option(PASSWORD_RESET_KEY, "word", OFF, "on or off",
-           "whether the sign-in page offers to mail a link for a forgotten password; this needs a mail server and "
-           "https.public_url", _one_of(ON, OFF), level=RELEASE_0_4),
-    Option(AS2_ENABLED_KEY, "word", OFF, "on or off", "whether the HTTPS port accepts AS2 messages and asynchronous "
-           "receipts (MDNs) at /as2", _one_of(ON, OFF), level=RELEASE_0_5),
-    Option(AS2_URL_KEY, "url", "", "a URL like https://as2.example.com/as2, or nothing",
-           "the URL to which AS2 partners send messages and asynchronous receipts (MDNs); if this is empty, it is "
-           "https.public_url with the path /as2", lambda text: text and web_address_of(text), level=RELEASE_0_5),
-    Option(LINK_DAYS_KEY, "int", "30", "a whole number, 1 to 3650",
-           "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
-           "links", _whole(1, 3650), level=WEB_ACCESS),
-    Option(LINK_MAIL_KEY, "name", "", "the name of a rule, or nothing",
-           "the rule whose first mail action provides the server, login and sender for the mail of links; the rule may "
-           "be disabled; if this is empty, links use the cluster's mail server", _name, level=WEB_ACCESS),
-    Option(MAIL_USER_KEY, "int", "100", "a whole number, 1 to 100000",
-           "maximum number of recipients to whom a user can send links in a day, in the whole cluster",
-           _whole(1, 100_000), level=RELEASE_0_4),
-    Option(MAIL_ADDRESS_KEY, "int", "20", "a whole number, 1 to 100000",
-           "maximum number of messages of one kind to one address in an hour, in the whole cluster; it does not limit "
-           "rules", _whole(1, 100_000), level=RELEASE_0_4),
-    Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
-           "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
-           "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, PULL_JOBS),
-    Option(TLS_CIPHERS_KEY, "word", "modern", "modern or compat",
-           "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
-           "clients that support nothing better", _one_of("modern", "compat"), level=RELEASE_0_4),
-    Option(FTP_PLAIN_KEY, "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
-           "client networks that may use FTP without TLS, which sends passwords and files unencrypted", _networks,
-           lambda networks: ",".join(map(str, networks)), PULL_JOBS),
-    Option(FTP_ACTIVE_KEY, "word", OFF, "on or off",
-           "whether FTP clients may use active mode (PORT and EPRT), in which the node connects to the client",
-           _one_of(ON, OFF), level=PULL_JOBS),
-    Option(FTP_REUSE_KEY, "word", OFF, "on or off",
-           "whether an FTPS data connection must resume the TLS session of its control connection; some clients "
-           "cannot do that", _one_of(ON, OFF), level=PULL_JOBS),
-    Option(FTP_NUL_KEY, "word", OFF, "on or off",
-           "whether FTP's ASCII mode accepts files with NUL bytes, such as a mainframe's low-values; a binary file "
-           "that is sent in ASCII mode is then damaged instead of refused", _one_of(ON, OFF), level=PULL_JOBS),
-    Option(FTP_ROUTING_KEY, "word", ON, "on or off",
-           "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
-           "node that a client dials serves it; the default is off in clusters that were created before feature level "
-           "13", _one_of(ON, OFF), level=RELEASE_0_4),
-    Option(FTP_UPLOAD_WAIT_KEY, "int", "10", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
-           "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
-           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=RELEASE_0_4),
-    Option(FTP_BLOCK_WAIT_KEY, "int", "120", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
-           "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
-           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=RELEASE_0_4),
-    Option(FTP_CAS_KEY, "certificates", "",
-           f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
-           "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",
-           certificate_lists.parse, certificate_lists.render, PULL_JOBS, MAX_CERTIFICATES_CHARS),
-    Option(FTP_CERTIFICATES_KEY, "word", OFF, "on or off",
-           "whether every FTPS login requires a client certificate in addition to the password",
-           _one_of(ON, OFF), level=PULL_JOBS),
-    Option(VOTERS_KEY, "int", "5", f"an odd number, 3 to {MAX_VOTERS}, or 0",
-           "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
-           "lets all members vote, and is the default in clusters that were created before feature level 13", _voters,
-           level=RELEASE_0_4),
-    Option(SYMLINKS_KEY, "word", ON, "on or off",
-           "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
-           level=RELEASE_0_4),
-    Option(DELETE_AFTER_KEY, "int", "0", "a whole number, 0 to 31536000000",
-           "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
-           "them forever; setting or shortening the period requires two keepers", _whole(0, 31_536_000_000),
-           level=RELEASE_0_4),
-    Option(AS2_KEEP_MESSAGES_KEY, "int", "34560000", "a whole number, 604800 (7 days) to 31536000000",
-           "seconds, or a period like 7y, for which the signatures and receipts of AS2 messages are kept, and "
-           "duplicates are recognized", _whole(604_800, 31_536_000_000), level=RELEASE_0_5),
-    Option(AS2_KEEP_CONTENT_KEY, "int", "7776000", "a whole number, 0 to 31536000000",
-           "seconds, or a period like 30d, for which the content of AS2 messages is kept as evidence, even if their "
-           "files are deleted; 0 keeps none", _whole(0, 31_536_000_000), level=RELEASE_0_5),
-    Option(TOTP_KEY, "word", OFF, "on or off",
-           "whether every user who is not exempt needs a second factor, also for SFTP and FTPS", _one_of(ON, OFF),
-           level=RELEASE_0_5),
-    Option(TRASH_KEY, "int", "0", f"a whole number, 0 to {MAX_DEFAULT_TRASH_S}",
-           "seconds, or a period like 30d, for which homes and folders without their own trash period keep deleted "
-           "and replaced files; 0 means no trash", _whole(0, MAX_DEFAULT_TRASH_S), level=RELEASE_0_5),
-    Option(TRASH_LIMIT_KEY, "size", "0", "bytes, like 50GB",
-           "size above which the default trash of each home or folder is purged early, unless it has its own limit; 0 "
-           "means no limit", _size, level=RELEASE_0_5),
-)}
+OPTIONS: dict[str, Option] = {
+    option.key: option
+    for option in (
+        Option(
+            "replicas",
+            "int",
+            "",
+            f"a whole number, 1 to {MAX_REPLICAS}",
+            "number of copies of each chunk, limited by the number of members that store content; the default is the "
+            "number that the cluster was created with",
+            _whole(1, MAX_REPLICAS),
+        ),
+        Option(
+            "proxy.trusted",
+            "networks",
+            "",
+            f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
+            "networks of the load balancers whose PROXY protocol headers are trusted",
+            _networks,
+            lambda networks: ",".join(map(str, networks)),
+        ),
+        Option(
+            "login.max_startups",
+            "startups",
+            "100:30:300",
+            f"start:rate:full with 1 <= start <= full <= {MAX_STARTUPS} and a rate of 1 to 100 percent",
+            "limit on each node's unauthenticated connections: at most `start` begin their handshakes at once, at most "
+            "`full` are open, and others wait in the login queue; at `full`, stalled connections are dropped, at most "
+            "`rate` percent at a time",
+            _startups,
+            lambda s: f"{s.start}:{s.rate}:{s.full}",
+        ),
+        Option(
+            "login.rate_per_address",
+            "int",
+            "30",
+            f"a whole number, 1 to {MAX_RATE}",
+            "maximum number of new connections per second from one address to one node; others wait in the login queue",
+            _whole(1, MAX_RATE),
+        ),
+        Option(
+            "login.limit_s",
+            "int",
+            "30",
+            "a whole number, 1 to 3600",
+            "seconds that a client has to log in before it is disconnected, not counting the login queue",
+            _whole(1, 3600),
+        ),
+        Option(
+            KEEPALIVE_KEY,
+            "int",
+            "0",
+            "a whole number, 0 to 86400",
+            "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
+            "disconnected; 0 disables keepalives",
+            _whole(0, 86_400),
+            level=ENCRYPTION,
+        ),
+        Option(
+            "dedup.scope",
+            "word",
+            "home",
+            "home or cluster",
+            "whether identical content is stored once per home or once in the whole cluster; with cluster, a user can "
+            "infer from the duration of an upload that another user has the same content",
+            _one_of("home", "cluster"),
+        ),
+        Option(
+            ENCRYPTION_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
+            "files before feature level 2",
+            _one_of(ON, OFF),
+            level=ENCRYPTION,
+        ),
+        Option(
+            OPENS_KEY,
+            "word",
+            STRICT,
+            "strict, journaled or relaxed",
+            "when opening a file for reading is recorded in the audit log: with strict, before the client gets a "
+            "response; with journaled, on the node's disk before the response and in the log within 1 second, so the "
+            "records of a node's last second are lost only with its disk; with relaxed, within 1 second, so they can "
+            "be lost if the node crashes",
+            _one_of(STRICT, JOURNALED, RELAXED),
+        ),
+        Option(
+            KEEP_RECORDS_KEY,
+            "int",
+            "20000",
+            "a whole number, 0 to 100000000",
+            "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
+            "0 disables packing",
+            _whole(0, 100_000_000),
+            level=AUTOMATION,
+        ),
+        Option(
+            GC_AUDIT_KEY,
+            "int",
+            "30",
+            "a whole number, 0 to 3650",
+            "days after which each member compares its reference counts with all files again; with 0, an audit runs "
+            "only when 'raftmft gc audit' starts it",
+            _whole(0, 3650),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            SCRUB_KEY,
+            "int",
+            "14",
+            "a whole number, 0 to 3650",
+            "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
+            "'raftmft scrub --now' starts it",
+            _whole(0, 3650),
+            level=ENCRYPTION,
+        ),
+        Option(
+            REPAIR_KEY,
+            "int",
+            "600",
+            "a whole number, 0 to 31536000",
+            "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
+            "only when the member is removed",
+            _whole(0, 31_536_000),
+            level=ENCRYPTION,
+        ),
+        Option(
+            REPAIR_RATE_KEY,
+            "size",
+            "0",
+            "bytes a second, like 100MB",
+            "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
+            _rate,
+            level=RELEASE_0_4,
+        ),
+        Option(
+            TRANSPORT_KEY,
+            "word",
+            "tls",
+            "tls or direct",
+            "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
+            "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
+            "content key ever leaks",
+            _one_of("tls", DIRECT),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            ALGORITHMS_KEY,
+            "word",
+            MODERN,
+            "modern, fips or compat",
+            "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
+            "compat adds SHA-1 for old clients",
+            _one_of(*SERVED),
+        ),
+        Option(
+            IDLE_KEY,
+            "int",
+            "1800",
+            "a whole number, 60 to 43200",
+            "seconds of inactivity after which an administrator is signed out of the control panel",
+            _whole(60, 43_200),
+            level=ADMIN_PANEL,
+        ),
+        Option(
+            SESSIONS_KEY,
+            "int",
+            "0",
+            "a whole number, 0 to 1000000",
+            "maximum number of concurrent sessions in the whole cluster; 0 means no limit",
+            _whole(0, 1_000_000),
+            level=SHARING,
+        ),
+        *(
+            Option(
+                key,
+                "size",
+                "0",
+                "bytes a second, like 100MB",
+                f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit",
+                _rate,
+                level=SHARING,
+            )
+            for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))
+        ),
+        Option(
+            BAN_AFTER_KEY,
+            "int",
+            "20",
+            "a whole number, 0 to 1000",
+            "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
+            "is the default in clusters that had users before feature level 4",
+            _whole(0, 1000),
+            level=SHARING,
+        ),
+        Option(
+            WINDOW_KEY,
+            "int",
+            "600",
+            "a whole number, 1 to 86400",
+            "seconds for which a failed login attempt counts toward a ban",
+            _whole(1, 86_400),
+            level=SHARING,
+        ),
+        Option(
+            BAN_KEY,
+            "int",
+            "600",
+            "a whole number, 1 to 86400",
+            "seconds that the first automatic ban of an address lasts; each further ban is twice as long, up to a day",
+            _whole(1, 86_400),
+            level=SHARING,
+        ),
+        Option(
+            ALWAYS_KEY,
+            "networks",
+            "127.0.0.0/8,::1/128",
+            f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
+            "networks that brute-force protection never delays or bans",
+            lambda text: _networks("" if text == "none" else text),
+            lambda networks: ",".join(map(str, networks)) or "none",
+            SHARING,
+        ),
+        Option(
+            LENGTH_KEY,
+            "int",
+            "1",
+            "a whole number, 1 to 128",
+            "minimum number of characters in a user's new password, including one that an administrator sets",
+            _whole(1, 128),
+            level=SHARING,
+        ),
+        Option(
+            CHOSEN_LENGTH_KEY,
+            "int",
+            str(DEFAULT_CHOSEN_LENGTH),
+            "a whole number, 1 to 128",
+            "minimum number of characters in a password that users choose themselves, for their account or for a link "
+            "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
+            "before feature level 14",
+            _whole(1, 128),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            PASSWORD_CACHE_KEY,
+            "int",
+            "90000",
+            "a whole number, 0 to 2592000",
+            "seconds after its last use for which a node remembers a verified password, as a keyed hash in memory; "
+            "changes to the account still take effect immediately; 0 verifies every login with the slow hash",
+            _whole(0, 30 * 86_400),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            KINDS_KEY,
+            "int",
+            "1",
+            "a whole number, 1 to 4",
+            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
+            "uppercase letters, digits and other characters",
+            _whole(1, 4),
+            level=SHARING,
+        ),
+        Option(
+            HOSTS_KEY,
+            "hosts",
+            "",
+            "HOST or HOST:PORT with commas between, or nothing",
+            "loopback addresses, link-local addresses and members' own ports that rules and connections may use; such "
+            "destinations are otherwise blocked",
+            hosts_of,
+            ",".join,
+            AUTOMATION,
+        ),
+        Option(
+            QUEUE_KEY,
+            "int",
+            "100000",
+            "a whole number, 1 to 1000000",
+            "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
+            _whole(1, 1_000_000),
+            level=AUTOMATION,
+        ),
+        Option(
+            BATCH_WAIT_KEY,
+            "int",
+            "14400",
+            "a whole number, 1 to 31536000",
+            "seconds for which a batch may wait for its marker, or after that for its start, before status reports it",
+            _whole(1, 31_536_000),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            TEMPORARY_KEY,
+            "patterns",
+            temporary_names.DEFAULT,
+            f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
+            "temporary file names that clients upload to before they rename the file; the upload counts as finished "
+            "only when the file gets its final name",
+            temporary_names.TemporaryNames.parse,
+            level=EVENT_ORDER,
+        ),
+        Option(
+            DIRECTORIES_KEY,
+            "int",
+            "1000000",
+            "a whole number, 0 (no limit) or more",
+            "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
+            "limit, and is the default in clusters that had users before feature level 7",
+            _whole(0, MAX_DIRECTORIES),
+            level=SAFE_TRASH,
+        ),
+        Option(
+            INLINE_KEY,
+            "word",
+            ON,
+            "on or off",
+            "whether a file of under 1 MiB is uploaded as a single Raft log entry, which is about twice as fast; "
+            "an exclusive create then does not notice another session's plain open that is under a second old; off is "
+            "the default in clusters that had users before feature level 8",
+            _one_of(ON, OFF),
+            level=SMALL_FILES,
+        ),
+        Option(
+            READS_KEY,
+            "word",
+            "strict",
+            "strict or leased",
+            "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
+            "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
+            "writes",
+            _one_of("strict", LEASED),
+            level=SMALL_FILES,
+        ),
+        Option(
+            PUBLIC_ADDRESS_KEY,
+            "hosts",
+            "",
+            "HOST or HOST:PORT with commas between, or nothing",
+            "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
+            "22; if this is empty, a sheet lists the members' own addresses",
+            hosts_of,
+            ",".join,
+            EXPECTED_FILES,
+        ),
+        Option(
+            PUBLIC_URL_KEY,
+            "url",
+            "",
+            "https://HOST or https://HOST:PORT, or nothing",
+            "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
+            "connection sheets, single sign-on and the cluster's own certificate",
+            lambda text: text and https_origin_of(text),
+            level=WEB_ACCESS,
+        ),
+        Option(
+            HTTPS_PROXIES_KEY,
+            "networks",
+            "",
+            f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
+            "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
+            "address, and are never banned automatically",
+            _proxies,
+            lambda networks: ",".join(map(str, networks)),
+            RELEASE_0_4,
+        ),
+        Option(
+            SITE_NAME_KEY,
+            "text",
+            "",
+            f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
+            "the name that the web client shows on every page, such as that of your organization",
+            _site_name,
+            level=WEB_ACCESS,
+        ),
+        Option(
+            PROTOCOLS_KEY,
+            "protocols",
+            SFTP,
+            "a list of protocols like sftp,https or all",
+            "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
+            parse_protocols,
+            ",".join,
+            WEB_ACCESS,
+        ),
+        Option(
+            USER_IDLE_KEY,
+            "int",
+            "1800",
+            "a whole number, 60 to 43200",
+            "seconds of inactivity after which a user is signed out of the web client; a running transfer counts as "
+            "activity",
+            _whole(60, 43_200),
+            level=WEB_ACCESS,
+        ),
+        Option(
+            SELF_SERVICE_KEY,
+            "word",
+            ON,
+            "on or off",
+            "whether users can change their own password, SSH keys and second factor, and create API keys",
+            _one_of(ON, OFF),
+            level=WEB_ACCESS,
+        ),
+        Option(
+            PASSWORD_RESET_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether the sign-in page offers to mail a link for a forgotten password; this needs a mail server and "
+            "https.public_url",
+            _one_of(ON, OFF),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            AS2_ENABLED_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether the HTTPS port accepts AS2 messages and asynchronous receipts (MDNs) at /as2",
+            _one_of(ON, OFF),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            AS2_URL_KEY,
+            "url",
+            "",
+            "a URL like https://as2.example.com/as2, or nothing",
+            "the URL to which AS2 partners send messages and asynchronous receipts (MDNs); if this is empty, it is "
+            "https.public_url with the path /as2",
+            lambda text: text and web_address_of(text),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            LINK_DAYS_KEY,
+            "int",
+            "30",
+            "a whole number, 1 to 3650",
+            "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
+            "links",
+            _whole(1, 3650),
+            level=WEB_ACCESS,
+        ),
+        Option(
+            LINK_MAIL_KEY,
+            "name",
+            "",
+            "the name of a rule, or nothing",
+            "the rule whose first mail action provides the server, login and sender for the mail of links; the rule may "
+            "be disabled; if this is empty, links use the cluster's mail server",
+            _name,
+            level=WEB_ACCESS,
+        ),
+        Option(
+            MAIL_USER_KEY,
+            "int",
+            "100",
+            "a whole number, 1 to 100000",
+            "maximum number of recipients to whom a user can send links in a day, in the whole cluster",
+            _whole(1, 100_000),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            MAIL_ADDRESS_KEY,
+            "int",
+            "20",
+            "a whole number, 1 to 100000",
+            "maximum number of messages of one kind to one address in an hour, in the whole cluster; it does not limit "
+            "rules",
+            _whole(1, 100_000),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            FTP_ADDRESS_KEY,
+            "hosts",
+            "",
+            "HOST or HOST:PORT with commas between, or nothing",
+            "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
+            "the default port is 21; the cluster's own certificate includes its hosts",
+            hosts_of,
+            ",".join,
+            PULL_JOBS,
+        ),
+        Option(
+            TLS_CIPHERS_KEY,
+            "word",
+            "modern",
+            "modern or compat",
+            "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
+            "clients that support nothing better",
+            _one_of("modern", "compat"),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            FTP_PLAIN_KEY,
+            "networks",
+            "",
+            f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
+            "client networks that may use FTP without TLS, which sends passwords and files unencrypted",
+            _networks,
+            lambda networks: ",".join(map(str, networks)),
+            PULL_JOBS,
+        ),
+        Option(
+            FTP_ACTIVE_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether FTP clients may use active mode (PORT and EPRT), in which the node connects to the client",
+            _one_of(ON, OFF),
+            level=PULL_JOBS,
+        ),
+        Option(
+            FTP_REUSE_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether an FTPS data connection must resume the TLS session of its control connection; some clients "
+            "cannot do that",
+            _one_of(ON, OFF),
+            level=PULL_JOBS,
+        ),
+        Option(
+            FTP_NUL_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether FTP's ASCII mode accepts files with NUL bytes, such as a mainframe's low-values; a binary file "
+            "that is sent in ASCII mode is then damaged instead of refused",
+            _one_of(ON, OFF),
+            level=PULL_JOBS,
+        ),
+        Option(
+            FTP_ROUTING_KEY,
+            "word",
+            ON,
+            "on or off",
+            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
+            "node that a client dials serves it; the default is off in clusters that were created before feature level "
+            "13",
+            _one_of(ON, OFF),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            FTP_UPLOAD_WAIT_KEY,
+            "int",
+            "10",
+            f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+            "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
+            "disconnects or uploads another file",
+            _whole(0, MAX_FTP_WAIT_S),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            FTP_BLOCK_WAIT_KEY,
+            "int",
+            "120",
+            f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+            "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
+            "client disconnects",
+            _whole(0, MAX_FTP_WAIT_S),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            FTP_CAS_KEY,
+            "certificates",
+            "",
+            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
+            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",
+            certificate_lists.parse,
+            certificate_lists.render,
+            PULL_JOBS,
+            MAX_CERTIFICATES_CHARS,
+        ),
+        Option(
+            FTP_CERTIFICATES_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether every FTPS login requires a client certificate in addition to the password",
+            _one_of(ON, OFF),
+            level=PULL_JOBS,
+        ),
+        Option(
+            VOTERS_KEY,
+            "int",
+            "5",
+            f"an odd number, 3 to {MAX_VOTERS}, or 0",
+            "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
+            "lets all members vote, and is the default in clusters that were created before feature level 13",
+            _voters,
+            level=RELEASE_0_4,
+        ),
+        Option(
+            SYMLINKS_KEY,
+            "word",
+            ON,
+            "on or off",
+            "whether users can create symbolic links; existing links are not affected",
+            _one_of(ON, OFF),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            DELETE_AFTER_KEY,
+            "int",
+            "0",
+            "a whole number, 0 to 31536000000",
+            "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
+            "them forever; setting or shortening the period requires two keepers",
+            _whole(0, 31_536_000_000),
+            level=RELEASE_0_4,
+        ),
+        Option(
+            AS2_KEEP_MESSAGES_KEY,
+            "int",
+            "34560000",
+            "a whole number, 604800 (7 days) to 31536000000",
+            "seconds, or a period like 7y, for which the signatures and receipts of AS2 messages are kept, and "
+            "duplicates are recognized",
+            _whole(604_800, 31_536_000_000),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            AS2_KEEP_CONTENT_KEY,
+            "int",
+            "7776000",
+            "a whole number, 0 to 31536000000",
+            "seconds, or a period like 30d, for which the content of AS2 messages is kept as evidence, even if their "
+            "files are deleted; 0 keeps none",
+            _whole(0, 31_536_000_000),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            TOTP_KEY,
+            "word",
+            OFF,
+            "on or off",
+            "whether every user who is not exempt needs a second factor, also for SFTP and FTPS",
+            _one_of(ON, OFF),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            TRASH_KEY,
+            "int",
+            "0",
+            f"a whole number, 0 to {MAX_DEFAULT_TRASH_S}",
+            "seconds, or a period like 30d, for which homes and folders without their own trash period keep deleted "
+            "and replaced files; 0 means no trash",
+            _whole(0, MAX_DEFAULT_TRASH_S),
+            level=RELEASE_0_5,
+        ),
+        Option(
+            TRASH_LIMIT_KEY,
+            "size",
+            "0",
+            "bytes, like 50GB",
+            "size above which the default trash of each home or folder is purged early, unless it has its own limit; 0 "
+            "means no limit",
+            _size,
+            level=RELEASE_0_5,
+        ),
+    )
+}
 
 
 class Options:
@@ -516,8 +962,15 @@ class Options:
         option = OPTIONS.get(key)
         if option is None:
             return None
-        return OptionRow(key, self._text(key), self._default(key), self._stored(key) is not None, option.kind,
-                         option.allowed, option.help)
+        return OptionRow(
+            key,
+            self._text(key),
+            self._default(key),
+            self._stored(key) is not None,
+            option.kind,
+            option.allowed,
+            option.help,
+        )
 
     def list(self) -> tuple[OptionRow, ...]:
         """Returns the current values and descriptions of all options, in the order of OPTIONS."""
@@ -563,8 +1016,10 @@ class Options:
             self._settings.put(OPENS_SINCE, self._state.index)
         if self.opens_are_deferred:
             # From this entry on, members may serve reads that are not in the log yet. Each reports its progress later.
-            self._state.db.execute("UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND "
-                                   "epoch = nonce_epoch", (self._state.index,))
+            self._state.db.execute(
+                "UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND epoch = nonce_epoch",
+                (self._state.index,),
+            )
         self._audit.admin(clipped(f"config set {key}={option.shown(text)}", MAX_VALUE_CHARS), actor=command.actor)
         return {"value": self._text(key)} | self.observers.get(key, dict)()
 

@@ -21,9 +21,9 @@ def paged(rows: Rows, query: str, *values: Any, after: tuple[Any, ...] = ("",)) 
         yield from page
         if len(page) < PAGE_ROWS:
             return
-        after = page[-1][:len(after)]
+        after = page[-1][: len(after)]
 
 
 def names_in(rows: Rows, table: str, condition: str = "1") -> Iterator[str]:
     """Yields the column `name` of a table in ascending order."""
-    return (name for name, in paged(rows, f"SELECT name FROM {table} WHERE name > ? AND {condition} ORDER BY name"))
+    return (name for (name,) in paged(rows, f"SELECT name FROM {table} WHERE name > ? AND {condition} ORDER BY name"))

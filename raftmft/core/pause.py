@@ -33,8 +33,10 @@ from raftmft.text.display import clipped
 
 COMMAND = "raftmft resume"
 EFFECTS = "the cluster frees no disk space and runs no rules, schedules, retention, backups or syslog forwarding"
-NOTICE = (f"After a restore, {EFFECTS}. It stays paused until you run '{COMMAND}'; add --dry-run to see what that will "
-          "delete and send.")
+NOTICE = (
+    f"After a restore, {EFFECTS}. It stays paused until you run '{COMMAND}'; add --dry-run to see what that will "
+    "delete and send."
+)
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
 MAX_SOURCE_CHARS, MAX_SNAPSHOT_CHARS = 300, 80
 
@@ -58,10 +60,15 @@ class Pause:
     def droppable_events(self, level: int) -> str:
         """Returns the SQL for the waiting events of the backup, except for batches that have collected files since."""
         events = f"events WHERE state = 'waiting' AND id <= {self.last_event:d}"
-        return events if level < RELEASE_0_5 else (
-            f"{events} AND NOT EXISTS (SELECT 1 FROM (SELECT facts AS latest FROM event_files WHERE event = id AND "
-            "step = 0 ORDER BY position DESC LIMIT 2) "  # the marker and the newest other file
-            f"WHERE json_extract(latest, '$.index') > {self.backup_index:d})")
+        return (
+            events
+            if level < RELEASE_0_5
+            else (
+                f"{events} AND NOT EXISTS (SELECT 1 FROM (SELECT facts AS latest FROM event_files WHERE event = id AND "
+                "step = 0 ORDER BY position DESC LIMIT 2) "  # the marker and the newest other file
+                f"WHERE json_extract(latest, '$.index') > {self.backup_index:d})"
+            )
+        )
 
 
 def current_pause(settings: Settings) -> Pause | None:
@@ -73,8 +80,9 @@ def current_pause(settings: Settings) -> Pause | None:
 class RestorePause:
     """Applies ClusterPause and ClusterResume. `abandon_jobs` ends the jobs that the restored state contains."""
 
-    def __init__(self, context: Context, rules: RulesDomain, retention: Retention,
-                 abandon_jobs: Callable[[], object]) -> None:
+    def __init__(
+        self, context: Context, rules: RulesDomain, retention: Retention, abandon_jobs: Callable[[], object]
+    ) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._rules, self._retention, self._abandon_jobs = rules, retention, abandon_jobs
         self.handlers: Handlers = {ClusterPause: self._pause, ClusterResume: self._resume}
@@ -89,14 +97,23 @@ class RestorePause:
 
     def _pause(self, command: ClusterPause) -> dict[str, Any]:
         source, snapshot = clipped(command.source, MAX_SOURCE_CHARS), clipped(command.snapshot, MAX_SNAPSHOT_CHARS)
-        self._store(Pause(self._state.now_ms, source, snapshot, command.backup_ms, command.backup_index,
-                          self._settings.get("last_event", 0)))
+        self._store(
+            Pause(
+                self._state.now_ms,
+                source,
+                snapshot,
+                command.backup_ms,
+                command.backup_index,
+                self._settings.get("last_event", 0),
+            )
+        )
         self._abandon_jobs()
         # A restored cluster has a new CA, and so no certificate to preserve. The row exists only from level 14.
         self._state.db.execute("DELETE FROM settings WHERE key = ?", (RSA_MIGRATED_MS,))
         self._retention.keepers.forget(PAUSE)  # the backup may be that of a paused cluster
-        self._audit.admin(f"cluster paused: restored from {source}, snapshot {snapshot}, as of entry "
-                          f"{command.backup_index}")
+        self._audit.admin(
+            f"cluster paused: restored from {source}, snapshot {snapshot}, as of entry {command.backup_index}"
+        )
         return {}
 
     def _resume(self, command: ClusterResume) -> dict[str, Any]:
@@ -113,8 +130,9 @@ class RestorePause:
             return {"done": False, "more": True, "dropped": dropped}
         self._settings.put(PAUSE, "")
         self._retention.keepers.forget(PAUSE)
-        self._audit.admin(f"cluster {request}: paused since the restore of snapshot {pause.snapshot}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"cluster {request}: paused since the restore of snapshot {pause.snapshot}", actor=command.actor
+        )
         return {"done": True, "more": False, "dropped": dropped}
 
     def _drop_events(self, pause: Pause, actor: str, limit: int) -> int:
@@ -123,10 +141,12 @@ class RestorePause:
         self._state.db.execute(
             f"INSERT INTO rule_marks SELECT name, '{SCHEDULE} ' || version, ?1 FROM rules WHERE ?1 > 0 AND name IN "
             "(SELECT value FROM json_each(?2)) ON CONFLICT (rule, subject) DO UPDATE SET mark = ?1 WHERE mark < ?1",
-            (pause.since_ms, json.dumps(self._rules.registry.lookup.names(scope_of(SCHEDULE)), ensure_ascii=False)))
+            (pause.since_ms, json.dumps(self._rules.registry.lookup.names(scope_of(SCHEDULE)), ensure_ascii=False)),
+        )
         rows = self._state.db.execute(
-            f"SELECT id FROM {pause.droppable_events(self._settings.level)} ORDER BY id LIMIT ?", (limit,)).fetchall()
-        events.retry(EventRetry(tuple(number for number, in rows), drop=True, actor=actor))
+            f"SELECT id FROM {pause.droppable_events(self._settings.level)} ORDER BY id LIMIT ?", (limit,)
+        ).fetchall()
+        events.retry(EventRetry(tuple(number for (number,) in rows), drop=True, actor=actor))
         return len(rows)
 
     def _store(self, pause: Pause) -> None:

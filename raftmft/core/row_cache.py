@@ -16,9 +16,27 @@ from typing import Any, TypeVar
 
 MAX_ROWS = 8192
 """The size of each dictionary. A full one is emptied."""
-USUALLY_EMPTY = ("ages", "downloads", "fresh", "held", "partials", "policies", "pull_jobs", "resumable", "rules",
-                 "reservations", "sources", "tombstones", "ftp_uploads", "sent_names",
-                 "overwrites", "attempts", "share_links", "visitor_sessions", "guesses")
+USUALLY_EMPTY = (
+    "ages",
+    "downloads",
+    "fresh",
+    "held",
+    "partials",
+    "policies",
+    "pull_jobs",
+    "resumable",
+    "rules",
+    "reservations",
+    "sources",
+    "tombstones",
+    "ftp_uploads",
+    "sent_names",
+    "overwrites",
+    "attempts",
+    "share_links",
+    "visitor_sessions",
+    "guesses",
+)
 """The tables for which `may_have_rows` can be False."""
 
 _TRIGGERS = [
@@ -88,13 +106,15 @@ class RowCache:
         db.create_function("forget_principals", 0, self.principals.clear)
         db.create_function("forget_directories", 0, self._forget_directories)
         db.create_function("recount", 2, self.may_have_rows.recount)
-        for name, in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
+        for (name,) in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
-        tables = frozenset(name for name, in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
+        tables = frozenset(name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
         for number, (table, event, condition, call) in enumerate(_TRIGGERS):
             if table in tables:
-                db.execute(f"CREATE TEMP TRIGGER cache_{number} AFTER {event} ON main.{table} WHEN {condition} "
-                           f"BEGIN SELECT {call}; END")
+                db.execute(
+                    f"CREATE TEMP TRIGGER cache_{number} AFTER {event} ON main.{table} WHEN {condition} "
+                    f"BEGIN SELECT {call}; END"
+                )
         self.activate_for(tables)
 
     def activate_for(self, tables: frozenset[str]) -> None:

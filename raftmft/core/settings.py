@@ -1,5 +1,4 @@
-"""Internal cluster-wide values: the name and id, sealed secrets, number of copies, placement epoch and feature level.
-"""
+"""Internal cluster-wide values: the name and id, sealed secrets, number of copies, placement epoch and feature level."""
 
 from __future__ import annotations
 
@@ -48,8 +47,9 @@ class Settings:
     @property
     def host_public_key(self) -> str:
         """The public key line of the current SSH host key, or of the oldest one if there are several."""
-        row = self._state.db.execute("SELECT line FROM host_keys WHERE state = ? ORDER BY since_ms, line",
-                                     (CURRENT,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT line FROM host_keys WHERE state = ? ORDER BY since_ms, line", (CURRENT,)
+        ).fetchone()
         return "" if row is None else str(row[0])
 
     @property
@@ -136,8 +136,9 @@ class Settings:
 
     def replicas_changed(self, replicas: int) -> None:
         """Stores a new R and starts a new placement epoch, because R determines the owners of each chunk."""
-        self._state.db.executemany("UPDATE settings SET value = ? WHERE key = ?",
-                                   ((replicas, "replicas"), (self._state.index, "placement")))
+        self._state.db.executemany(
+            "UPDATE settings SET value = ? WHERE key = ?", ((replicas, "replicas"), (self._state.index, "placement"))
+        )
         self.placement = self._state.index
 
     def host_keys_changed(self) -> None:
@@ -155,9 +156,15 @@ class Settings:
             raise Refuse(Code.INVALID, "a cluster needs a name and an id")
         if not 1 <= command.replicas <= MAX_REPLICAS:
             raise Refuse(Code.INVALID, f"replicas must be 1..{MAX_REPLICAS}, not {command.replicas}")
-        values = {"cluster": command.cluster, "cluster_id": command.cluster_id,
-                  "sealed_host_key": command.sealed_host_key, "sealed_ca_key": command.sealed_ca_key,
-                  "replicas": command.replicas, "first_replicas": command.replicas, "placement": self._state.index}
+        values = {
+            "cluster": command.cluster,
+            "cluster_id": command.cluster_id,
+            "sealed_host_key": command.sealed_host_key,
+            "sealed_ca_key": command.sealed_ca_key,
+            "replicas": command.replicas,
+            "first_replicas": command.replicas,
+            "placement": self._state.index,
+        }
         self._state.db.executemany("INSERT INTO settings VALUES (?, ?)", values.items())
         self.only_host_key(command.host_public_key)
         self.placement = self._state.index

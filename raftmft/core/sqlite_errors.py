@@ -39,8 +39,16 @@ class InvalidContent(sqlite3.DatabaseError):
 _CAUSES = {
     **dict.fromkeys((sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH), Cause.CONSTRAINT),
     **dict.fromkeys((sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB), Cause.DAMAGE),
-    **dict.fromkeys((sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM,
-                     sqlite3.SQLITE_NOLFS), Cause.ACCESS),
+    **dict.fromkeys(
+        (
+            sqlite3.SQLITE_IOERR,
+            sqlite3.SQLITE_CANTOPEN,
+            sqlite3.SQLITE_READONLY,
+            sqlite3.SQLITE_PERM,
+            sqlite3.SQLITE_NOLFS,
+        ),
+        Cause.ACCESS,
+    ),
     **dict.fromkeys((sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL), Cause.LOCK),
     sqlite3.SQLITE_FULL: Cause.FULL,
     sqlite3.SQLITE_NOMEM: Cause.MEMORY,
@@ -70,8 +78,9 @@ def is_same_on_all_members(error: sqlite3.DatabaseError) -> bool:
 
     A statement that does not compile is excluded, because another member's library may execute it.
     """
-    return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | sqlite3.ProgrammingError
-                      | sqlite3.NotSupportedError)
+    return isinstance(
+        error, sqlite3.IntegrityError | sqlite3.DataError | sqlite3.ProgrammingError | sqlite3.NotSupportedError
+    )
 
 
 def describe(error: sqlite3.Error, subject: str, *, if_disk: str = _DISK_ADVICE, if_damaged: str = "try again") -> str:
@@ -96,8 +105,9 @@ def failure(error: sqlite3.Error, subject: str, damage: type[RaftmftError], if_d
 
 def read_failure(error: sqlite3.Error, subject: str) -> RaftmftError:
     """Returns the exception for a failed read of a running node's state, which a snapshot may be replacing."""
-    return RaftmftError(describe(error, subject) if is_sql_error(error) else
-                        f"{subject} cannot be read now ({error}); try again")
+    return RaftmftError(
+        describe(error, subject) if is_sql_error(error) else f"{subject} cannot be read now ({error}); try again"
+    )
 
 
 def log_sql_error(error: BaseException, subject: str) -> None:

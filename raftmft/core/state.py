@@ -46,8 +46,21 @@ class State:
     `access_ms`, the *access time*, equals it unless the clocks have been set back (machine/access_time.py).
     """
 
-    __slots__ = ("access_ms", "applied", "audit_count", "audit_head", "audit_rows", "cache", "chain", "db", "index",
-                 "next_sweep_ms", "next_uid", "now_ms", "stamp_ms")
+    __slots__ = (
+        "access_ms",
+        "applied",
+        "audit_count",
+        "audit_head",
+        "audit_rows",
+        "cache",
+        "chain",
+        "db",
+        "index",
+        "next_sweep_ms",
+        "next_uid",
+        "now_ms",
+        "stamp_ms",
+    )
     applied: int
     now_ms: int
     access_ms: int
@@ -63,9 +76,17 @@ class State:
     def reopen(self, db: sqlite3.Connection) -> None:
         """Switches to another database. References to this State stay valid, but references to the old `db` do not."""
         self.db, self.cache = db, RowCache(db)
-        (self.applied, self.now_ms, self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head,
-         self.chain) = db.execute("SELECT applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head, chain "
-                                  "FROM clock").fetchone()
+        (
+            self.applied,
+            self.now_ms,
+            self.next_sweep_ms,
+            self.next_uid,
+            self.audit_count,
+            self.audit_head,
+            self.chain,
+        ) = db.execute(
+            "SELECT applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head, chain FROM clock"
+        ).fetchone()
         self.index, self.stamp_ms = self.applied, 0
         self.access_ms = self.now_ms
         self.audit_rows: list[tuple[Any, ...]] = []
@@ -82,8 +103,11 @@ class State:
         Inside a savepoint, running one statement for each of thousands of ids would take several times as long.
         """
         batches = (ids[at : at + _IDS_AT_ONCE] for at in range(0, len(ids), _IDS_AT_ONCE))
-        return [row for batch in batches
-                for row in self.db.execute(statement.format(ids=",".join("?" * len(batch))), (*values, *batch))]
+        return [
+            row
+            for batch in batches
+            for row in self.db.execute(statement.format(ids=",".join("?" * len(batch))), (*values, *batch))
+        ]
 
     def mark(self) -> Mark:
         """Returns the values that `rewind` needs to undo the in-memory effects of one entry."""
@@ -111,4 +135,5 @@ class State:
         self.save_audit()
         self.db.execute(
             "UPDATE clock SET applied=?, time_ms=?, next_sweep_ms=?, next_uid=?, audit_count=?, audit_head=?, chain=?",
-            (self.index, self.now_ms, self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head, self.chain))
+            (self.index, self.now_ms, self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head, self.chain),
+        )

@@ -51,8 +51,10 @@ def violation(history: Iterable[Operation], initial: int = 0) -> str | None:
 def _violation_of_key(history: list[Operation], initial: int) -> str | None:
     read = {op.value for op in history if not op.writes and op.returned != NEVER}
     # An unanswered read says nothing. An unanswered write whose value nobody read can be assumed not to have happened.
-    operations = sorted((op for op in history if op.returned != NEVER or (op.writes and op.value in read)),
-                        key=lambda op: (op.called, op.returned))
+    operations = sorted(
+        (op for op in history if op.returned != NEVER or (op.writes and op.value in read)),
+        key=lambda op: (op.called, op.returned),
+    )
     unheard_of = read - {op.value for op in operations if op.writes} - {initial}
     if unheard_of:
         return "\n".join(str(op) for op in operations if op.value in unheard_of)
@@ -97,12 +99,20 @@ def _search(operations: list[Operation], initial: int) -> str | None:
                 unread |= 1 << at
         if unread != done:
             stack.append((unread, UNREAD))
-        stack += [(unread | 1 << at, operations[at].value) for at in reversed(candidates)
-                  if operations[at].writes and operations[at].value in read]
+        stack += [
+            (unread | 1 << at, operations[at].value)
+            for at in reversed(candidates)
+            if operations[at].writes and operations[at].value in read
+        ]
     stuck = [operations[at] for at in _candidates(operations, deepest)]
     past = [op for at, op in enumerate(operations) if deepest >> at & 1][-8:]
-    return "\n".join([*map(str, past), f"then, while the register contains {deepest_value}, none of these is possible:",
-                      *map(str, stuck)])
+    return "\n".join(
+        [
+            *map(str, past),
+            f"then, while the register contains {deepest_value}, none of these is possible:",
+            *map(str, stuck),
+        ]
+    )
 
 
 def _candidates(operations: list[Operation], done: int) -> list[int]:

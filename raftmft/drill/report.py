@@ -15,8 +15,12 @@ from raftmft.text.amounts import size_text
 
 def write(report: dict[str, Any], folder: Path) -> Path:
     """Writes both files without overwriting any, and returns the path of the HTML page."""
-    templates = jinja2.Environment(loader=jinja2.PackageLoader(__package__, "."), autoescape=True,
-                                   undefined=jinja2.StrictUndefined, trim_blocks=True)
+    templates = jinja2.Environment(
+        loader=jinja2.PackageLoader(__package__, "."),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+    )
     html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic, size=size_text)
     page = folder / f"drill-{report['began'].replace(':', '')}.html"
     for path, text in ((page.with_suffix(".json"), json.dumps(report, indent=1)), (page, html)):

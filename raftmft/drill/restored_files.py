@@ -22,8 +22,9 @@ SAMPLE_FILES, SAMPLE_BYTES = 100, 1 << 30
 """The limits of the default sample. The large and the small file are added to it."""
 MAX_FAILURES = 20
 """Reading stops after this many files have failed, because each may take a while to fail."""
-_FILES = ("FROM inodes WHERE version > 0 AND nlink > 0 "
-          "AND uid IN (SELECT uid FROM users UNION ALL SELECT id FROM folders)")
+_FILES = (
+    "FROM inodes WHERE version > 0 AND nlink > 0 AND uid IN (SELECT uid FROM users UNION ALL SELECT id FROM folders)"
+)
 
 
 class Tree(NamedTuple):
@@ -66,8 +67,10 @@ class Sample:
         self._state, self._ids, self.size = state, array("q"), 0
         always = self._large_and_small() | (self._usual() if percent is None else set())
         for number, size in state.execute(
-                f"SELECT id, size {_FILES} AND (id IN ({','.join('?' * len(always))}) OR abs(random() % 100) < ?) "
-                "ORDER BY uid, version", (*always, percent or 0)):
+            f"SELECT id, size {_FILES} AND (id IN ({','.join('?' * len(always))}) OR abs(random() % 100) < ?) "
+            "ORDER BY uid, version",
+            (*always, percent or 0),
+        ):
             self._ids.append(number)
             self.size += size
 
@@ -79,17 +82,23 @@ class Sample:
         for number in self._ids:
             ((size, digest, user, folder),) = self._state.execute(
                 "SELECT size, digest, (SELECT name FROM users WHERE uid = i.uid), "
-                "(SELECT name FROM folders WHERE id = i.uid) FROM inodes i WHERE id = ?", (number,)).fetchall()
+                "(SELECT name FROM folders WHERE id = i.uid) FROM inodes i WHERE id = ?",
+                (number,),
+            ).fetchall()
             if len(path := self._path_of(number)) <= MAX_PATH_BYTES:
                 yield File(Tree(user or folder, user is None), path, size, digest)
 
     def _large_and_small(self) -> set[int]:
         """The large file is the largest up to SAMPLE_BYTES, or the next larger one if that has only one chunk."""
-        def first(condition: str) -> list[int]:
-            return [number for number, in self._state.execute(f"SELECT id {_FILES} AND {condition} LIMIT 1")]
 
-        large = (first(f"size BETWEEN {CHUNK_SIZE + 1} AND {SAMPLE_BYTES} ORDER BY size DESC")
-                 or first(f"size > {SAMPLE_BYTES} ORDER BY size") or first("size > 0 ORDER BY size DESC"))
+        def first(condition: str) -> list[int]:
+            return [number for (number,) in self._state.execute(f"SELECT id {_FILES} AND {condition} LIMIT 1")]
+
+        large = (
+            first(f"size BETWEEN {CHUNK_SIZE + 1} AND {SAMPLE_BYTES} ORDER BY size DESC")
+            or first(f"size > {SAMPLE_BYTES} ORDER BY size")
+            or first("size > 0 ORDER BY size DESC")
+        )
         return {*large, *first("size > 0 ORDER BY size")}
 
     def _usual(self) -> set[int]:
@@ -102,8 +111,11 @@ class Sample:
 
     def _path_of(self, inode: int) -> bytes:
         path = b""
-        while len(path) <= MAX_PATH_BYTES and (rows := self._state.execute(
-                "SELECT parent, name FROM dentries WHERE inode = ? LIMIT 1", (inode,)).fetchall()):
+        while len(path) <= MAX_PATH_BYTES and (
+            rows := self._state.execute(
+                "SELECT parent, name FROM dentries WHERE inode = ? LIMIT 1", (inode,)
+            ).fetchall()
+        ):
             inode, name = rows[0]
             path = b"/" + name + path
         return path

@@ -30,17 +30,26 @@ KINDS = {
     "kill-node": Kind("A follower's processes are killed without warning, and restarted later.", True),
     "pause": Kind("A member is frozen with its connections open, and resumed later.", True),
     "disk-full": Kind("A member behaves as if its disk were full. The disk is not actually filled.", False),
-    "slow-disk": Kind("Each sync of a member's log and content takes 3 s. The status must report the member, and "
-                      "another one must lead.", True, detection_s=5, min_fault_s=20),
+    "slow-disk": Kind(
+        "Each sync of a member's log and content takes 3 s. The status must report the member, and "
+        "another one must lead.",
+        True,
+        detection_s=5,
+        min_fault_s=20,
+    ),
     "rolling-restart": Kind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
-    "restore-backup": Kind("A backup of the state, without file content, is restored into a paused scratch cluster, "
-                           "where the drill's user checks the name and size of each earlier upload.", False),
+    "restore-backup": Kind(
+        "A backup of the state, without file content, is restored into a paused scratch cluster, "
+        "where the drill's user checks the name and size of each earlier upload.",
+        False,
+    ),
     "partition": Kind("A member is cut off from the others, but not from clients, for a while.", True),
 }
 
 
-def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], errors: Sequence[str],
-          max_gap_s: float) -> dict[str, Any]:
+def judge(
+    kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], errors: Sequence[str], max_gap_s: float
+) -> dict[str, Any]:
     """Returns the figures of one drill, and the `reasons` why it failed. `errors` are other errors that occurred."""
     times = sorted(at for at in record.acknowledged if at < record.ended)
     gap_s = max(later - at for at, later in pairwise([record.began, *times, record.ended]))
@@ -49,14 +58,33 @@ def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], e
     except Undecided as undecided:
         disorder = f"linearizability could not be decided: {undecided}"
     failed, seconds = record.failures.total(), Counter(int(at - record.began) for at in times)
-    reasons = [*errors, *(reason for holds, reason in (
-        (lost, f"{counted(len(lost), 'acknowledged file')} lost"),
-        (torn, f"{counted(len(torn), 'file')} partially visible"),
-        (disorder, str(disorder)),
-        (failed and not KINDS[kind].may_cut, f"{counted(failed, 'transfer')} failed"),
-        (gap_s > max_gap_s + KINDS[kind].detection_s or not times,
-         f"no upload was acknowledged for {gap_s:.1f} s")) if holds)]
-    return {"passed": not reasons, "reasons": reasons, "uploads": len(record.acknowledged), "failed": failed,
-            "failures": dict(record.failures), "lost": list(lost), "torn": list(torn), "linearizable": not disorder,
-            "checked_operations": len(record.history), "longest_gap_s": round(gap_s, 2),
-            "each_second": [seconds[second] for second in range(int(record.ended - record.began))]}
+    reasons = [
+        *errors,
+        *(
+            reason
+            for holds, reason in (
+                (lost, f"{counted(len(lost), 'acknowledged file')} lost"),
+                (torn, f"{counted(len(torn), 'file')} partially visible"),
+                (disorder, str(disorder)),
+                (failed and not KINDS[kind].may_cut, f"{counted(failed, 'transfer')} failed"),
+                (
+                    gap_s > max_gap_s + KINDS[kind].detection_s or not times,
+                    f"no upload was acknowledged for {gap_s:.1f} s",
+                ),
+            )
+            if holds
+        ),
+    ]
+    return {
+        "passed": not reasons,
+        "reasons": reasons,
+        "uploads": len(record.acknowledged),
+        "failed": failed,
+        "failures": dict(record.failures),
+        "lost": list(lost),
+        "torn": list(torn),
+        "linearizable": not disorder,
+        "checked_operations": len(record.history),
+        "longest_gap_s": round(gap_s, 2),
+        "each_second": [seconds[second] for second in range(int(record.ended - record.began))],
+    }

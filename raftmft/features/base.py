@@ -224,8 +224,9 @@ async def change_warnings(features: FeatureKinds, machine: Machine, command: Com
     """Returns the warnings of all features about a command, before or after it is applied."""
     if not features:
         return []
-    return await read_view(machine.path, lambda view: [line for feature in features
-                                                       for line in feature.change_warnings(view, [command])])
+    return await read_view(
+        machine.path, lambda view: [line for feature in features for line in feature.change_warnings(view, [command])]
+    )
 
 
 class FeatureSet:

@@ -73,8 +73,9 @@ class Accesses:
         ordinary = handle.ordinary if isinstance(handle, InlineHandle) else handle
         if ordinary is not None and (ordinary.upload.joins or ordinary.upload.appends):
             return None
-        if isinstance(handle, InlineHandle) and (ordinary is None or (
-                not self._user.has_renamed and ordinary.upload.file == handle.target.file)):
+        if isinstance(handle, InlineHandle) and (
+            ordinary is None or (not self._user.has_renamed and ordinary.upload.file == handle.target.file)
+        ):
             return Access(Kind.COMMIT, written.path, target=handle.target)
         return Access(Kind.COMMIT, written.path)
 

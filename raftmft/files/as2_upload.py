@@ -41,8 +41,13 @@ class Source(Protocol):
 class MessageUpload:
     """One message. `build_mdn` returns its positive MDN, and is passed whether the message is a duplicate."""
 
-    def __init__(self, files: FileSession, directory: bytes, arrival: Arrival,
-                 build_mdn: Callable[[bool], Awaitable[Proof | None]]) -> None:
+    def __init__(
+        self,
+        files: FileSession,
+        directory: bytes,
+        arrival: Arrival,
+        build_mdn: Callable[[bool], Awaitable[Proof | None]],
+    ) -> None:
         self._files, self._directory, self._arrival, self._build_mdn = files, directory, arrival, build_mdn
         self._parts, self._session = files.parts(), files.user.id
         self._ask = self._parts.lookup.ask
@@ -67,7 +72,8 @@ class MessageUpload:
             parts.traffic.ended(True, REFUSED if isinstance(error, Refused) else FAILED, began_s)
             path = names_of(self._directory + b"/" + self._arrival.name.encode())
             await parts.failures.send(
-                OperationFailed(self._session, UPLOAD, path, reason_of(error), message_of(error), payload.size))
+                OperationFailed(self._session, UPLOAD, path, reason_of(error), message_of(error), payload.size)
+            )
             raise
         parts.traffic.ended(True, OK, began_s)
 
@@ -94,8 +100,11 @@ class MessageUpload:
         except Refused as refusal:
             if refusal.code != Code.PERMISSION:
                 raise
-            raise Refused(Code.PERMISSION, "the AS2 partner's directory does not exist, and its user may not create "
-                                           "it; an administrator must create it") from None
+            raise Refused(
+                Code.PERMISSION,
+                "the AS2 partner's directory does not exist, and its user may not create "
+                "it; an administrator must create it",
+            ) from None
         return await self._ask(request)
 
     async def _repeat(self, payload: Source) -> None:

@@ -27,8 +27,13 @@ class FileAttrs:
 
     def settable(self) -> dict[str, int]:
         """Returns the attributes other than the size, by name. The mode has no type bits."""
-        values = {"mode": None if self.mode is None else self.mode & MODE_BITS, "uid": self.uid, "gid": self.gid,
-                  "atime": self.atime, "mtime": self.mtime}
+        values = {
+            "mode": None if self.mode is None else self.mode & MODE_BITS,
+            "uid": self.uid,
+            "gid": self.gid,
+            "atime": self.atime,
+            "mtime": self.mtime,
+        }
         return {key: value for key, value in values.items() if value is not None}
 
     def changed(self, by: FileAttrs) -> FileAttrs:

@@ -37,8 +37,11 @@ class BoardReader:
     def confirms(self, record: Record) -> bool:
         """Whether the state's file and configuration are still those of `record`. The lease may have ended since."""
         now = self._read()
-        return (now is not None and now.file_generation == record.file_generation
-                and now.configuration_generation == record.configuration_generation)
+        return (
+            now is not None
+            and now.file_generation == record.file_generation
+            and now.configuration_generation == record.configuration_generation
+        )
 
     def _read(self) -> Record | None:
         data = self._page[:]

@@ -31,7 +31,9 @@ class AttrSetter:
     async def at_path(self, path: Path, attrs: FileAttrs) -> None:
         """Sets the attributes of what a path leads to."""
         is_progress = self._user.told_progress and self._user.reported_sizes.get(path) in (
-            (attrs.size, OLD_VERSION), (attrs.size, SAVED_OVERWRITE))
+            (attrs.size, OLD_VERSION),
+            (attrs.size, SAVED_OVERWRITE),
+        )
         if is_progress and attrs.mode is not None and attrs.mtime is not None:
             attrs = replace(attrs, size=None)  # a client that sends back all attributes must not cut the old version
         own = await self._lookup.own_at(path)

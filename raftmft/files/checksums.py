@@ -40,9 +40,14 @@ class _Sum:
 
 
 ALGORITHMS: dict[str, Callable[[], _Hash]] = {
-    "sha256": hashlib.sha256, "sha512": hashlib.sha512, "blake3": blake3,
-    "sha1": lambda: hashlib.sha1(usedforsecurity=False), "md5": lambda: hashlib.md5(usedforsecurity=False),
-    "crc32": lambda: _Sum(zlib.crc32, 0), "adler32": lambda: _Sum(zlib.adler32, 1)}
+    "sha256": hashlib.sha256,
+    "sha512": hashlib.sha512,
+    "blake3": blake3,
+    "sha1": lambda: hashlib.sha1(usedforsecurity=False),
+    "md5": lambda: hashlib.md5(usedforsecurity=False),
+    "crc32": lambda: _Sum(zlib.crc32, 0),
+    "adler32": lambda: _Sum(zlib.adler32, 1),
+}
 """They detect accidents and authenticate nothing, so weak ones are useful too."""
 
 
@@ -59,8 +64,11 @@ class Mismatch(Refused):
     """The content does not have the checksum that its sender has stated."""
 
     def __init__(self, stated: Checksum, actual: bytes) -> None:
-        super().__init__(Code.INVALID, f"the content does not match {stated.source}: its {stated.algorithm} is "
-                                       f"{actual.hex()}, not {stated.value.hex()}; it was discarded, so send it again")
+        super().__init__(
+            Code.INVALID,
+            f"the content does not match {stated.source}: its {stated.algorithm} is "
+            f"{actual.hex()}, not {stated.value.hex()}; it was discarded, so send it again",
+        )
 
 
 class Hashes:

@@ -60,7 +60,8 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
 def _lacks_quorum(error: RaftmftError) -> bool:
     """The link does not carry the class of a chunk's error, so that is recognized by its message."""
     return isinstance(error, NoQuorum | OutcomeUnknown) or (
-        not isinstance(error, Refused) and "no quorum" in str(error))
+        not isinstance(error, Refused) and "no quorum" in str(error)
+    )
 
 
 async def sync(lookup: Lookup, upload: Upload) -> None:
@@ -79,16 +80,18 @@ async def sync(lookup: Lookup, upload: Upload) -> None:
 
 
 async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> Upload:
-    """Publishes the upload, rebasing it if necessary. Returns `upload`, or a rebased copy that the caller must close.
-    """
+    """Publishes the upload, rebasing it if necessary. Returns `upload`, or a rebased copy that the caller must close."""
     latest, attempt = upload, 0
     while True:
         try:
             await latest.publish(goes_on=goes_on)
             return latest
         except BaseException as error:
-            is_rebased = isinstance(error, Refused) and error.code == Code.CONFLICT and (
-                latest.appended_from is not None and latest.saves.failure is None and attempt < MAX_REBASES)
+            is_rebased = (
+                isinstance(error, Refused)
+                and error.code == Code.CONFLICT
+                and (latest.appended_from is not None and latest.saves.failure is None and attempt < MAX_REBASES)
+            )
             if not is_rebased:
                 if latest is not upload:
                     latest.close()

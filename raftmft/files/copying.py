@@ -79,8 +79,12 @@ async def _copy_range(source: ReadFile | WriteHandle, start: int, end: int, targ
         slot, position = divmod(start, CHUNK_SIZE)
         count = min(CHUNK_SIZE - position, end - start)
         # A chunk that is shorter than its slot may be shared only as the last one of the target.
-        is_whole = position == 0 and delta % CHUNK_SIZE == 0 and isinstance(source, ReadFile) and (
-            count == CHUNK_SIZE or (start + count == source.size and start + count + delta >= target.size))
+        is_whole = (
+            position == 0
+            and delta % CHUNK_SIZE == 0
+            and isinstance(source, ReadFile)
+            and (count == CHUNK_SIZE or (start + count == source.size and start + count + delta >= target.size))
+        )
         if is_whole and isinstance(source, ReadFile):
             await target.share((start + delta) // CHUNK_SIZE, await source.content.id_of(slot), count)
             shared += 1

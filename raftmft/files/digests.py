@@ -39,8 +39,11 @@ class _Hash(Protocol):
 
 
 ALGORITHMS: dict[str, Callable[[], _Hash]] = {
-    "md5": lambda: hashlib.md5(usedforsecurity=False), "sha1": lambda: hashlib.sha1(usedforsecurity=False),
-    "sha256": hashlib.sha256, "blake3": blake3}
+    "md5": lambda: hashlib.md5(usedforsecurity=False),
+    "sha1": lambda: hashlib.sha1(usedforsecurity=False),
+    "sha256": hashlib.sha256,
+    "blake3": blake3,
+}
 """In the order in which they are announced. MD5 and SHA-1 are for clients that support nothing else."""
 LEAST_BLOCK = 256
 """The minimum block size in the draft that specifies SFTP's check-file."""
@@ -85,8 +88,11 @@ class DigestService:
             raise FileError(Reason.FAILED, f"block size must be at least {LEAST_BLOCK} bytes, or 0 for a single digest")
         each = ALGORITHMS[name]().digest_size
         if block and -(-(end - request.offset) // block) * each > MAX_REPLY:
-            raise FileError(Reason.FAILED, f"the reply would have more than {MAX_REPLY // each} digests; "
-                                           "request larger blocks or a part of the file")
+            raise FileError(
+                Reason.FAILED,
+                f"the reply would have more than {MAX_REPLY // each} digests; "
+                "request larger blocks or a part of the file",
+            )
         is_whole = isinstance(source, ReadFile) and not request.offset and end == size and not 0 < block < size
         if isinstance(source, ReadFile) and is_whole and size and name in source.digests:
             return name, bytes.fromhex(source.digests[name])
@@ -142,8 +148,7 @@ class _Blocks:
         self._left -= len(piece)
 
     def end(self) -> bytes:
-        """Returns all digests. The last block may be short. Empty input has one digest if `size` is 0, otherwise none.
-        """
+        """Returns all digests. The last block may be short. Empty input has one digest if `size` is 0, otherwise none."""
         if not self._size or self._left < self._size:
             self._done += self._hash.digest()
         return bytes(self._done)

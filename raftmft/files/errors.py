@@ -102,8 +102,12 @@ def describe(error: Exception) -> tuple[Reason, str]:
 
 def is_forbidden_name(error: Exception) -> bool:
     """Returns whether a name was refused by the user's patterns. The text of that rejection never changes."""
-    return (isinstance(error, Refused) and error.code == Code.PERMISSION
-            and str(error).startswith("the name ") and str(error).endswith(" is not allowed"))
+    return (
+        isinstance(error, Refused)
+        and error.code == Code.PERMISSION
+        and str(error).startswith("the name ")
+        and str(error).endswith(" is not allowed")
+    )
 
 
 def _containing(phrase: str, message: str) -> str:

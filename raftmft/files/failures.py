@@ -33,23 +33,34 @@ MAX_UNCONFIRMED = 256
 MAX_MESSAGE_CHARS = 512
 LOST = "connection lost"
 
-_BY_CODE: dict[Code | str, str] = {code: reason for reason, codes in {
-    "not found": (Code.NOT_FOUND, Code.NOT_A_DIRECTORY, Code.LOOP),
-    "exists": (Code.EXISTS,),
-    "name not allowed": (Code.NAME_TOO_LONG, Code.BAD_NAME),
-    "permission": (Code.PERMISSION, Code.READ_ONLY, Code.DISABLED, Code.NO_USER, Code.STALE_CREDENTIAL, Code.BUSY),
-    "quota": (Code.QUOTA,),
-    "limit": (Code.LIMIT,),
-    "scan result": (Code.REFUSED,),
-    "conflict": (Code.CONFLICT, Code.NOT_EMPTY, Code.STALE_UPLOAD, Code.UNINSPECTED),
-    "unavailable": (Code.STALE_PLACEMENT, Code.STALE_COMMAND, Code.OUT_OF_ORDER),
-    LOST: (Code.NO_SESSION, Code.STALE_EPOCH),
-    "invalid": (Code.INVALID, Code.IS_A_DIRECTORY),
-    "error": (Code.INTERNAL,),
-}.items() for code in codes}
+_BY_CODE: dict[Code | str, str] = {
+    code: reason
+    for reason, codes in {
+        "not found": (Code.NOT_FOUND, Code.NOT_A_DIRECTORY, Code.LOOP),
+        "exists": (Code.EXISTS,),
+        "name not allowed": (Code.NAME_TOO_LONG, Code.BAD_NAME),
+        "permission": (Code.PERMISSION, Code.READ_ONLY, Code.DISABLED, Code.NO_USER, Code.STALE_CREDENTIAL, Code.BUSY),
+        "quota": (Code.QUOTA,),
+        "limit": (Code.LIMIT,),
+        "scan result": (Code.REFUSED,),
+        "conflict": (Code.CONFLICT, Code.NOT_EMPTY, Code.STALE_UPLOAD, Code.UNINSPECTED),
+        "unavailable": (Code.STALE_PLACEMENT, Code.STALE_COMMAND, Code.OUT_OF_ORDER),
+        LOST: (Code.NO_SESSION, Code.STALE_EPOCH),
+        "invalid": (Code.INVALID, Code.IS_A_DIRECTORY),
+        "error": (Code.INTERNAL,),
+    }.items()
+    for code in codes
+}
 _BY_REASON = {Reason.NOT_FOUND: "not found", Reason.PERMISSION_DENIED: "permission"}
-_UNAVAILABLE = ("no quorum", "other members stored the chunk", "this member is stopping", "has not joined its cluster",
-                "too many files are waiting for inspection", "could not be fetched within", Overloaded.TEXT)
+_UNAVAILABLE = (
+    "no quorum",
+    "other members stored the chunk",
+    "this member is stopping",
+    "has not joined its cluster",
+    "too many files are waiting for inspection",
+    "could not be fetched within",
+    Overloaded.TEXT,
+)
 """Parts of the node's messages for a temporary outage. The link does not carry the class of such an error."""
 
 
@@ -124,16 +135,18 @@ class FailureReporter:
         self.interruption = "the client disconnected before the upload was complete"
         """The message for an interrupted upload."""
 
-    def of(self, operation: str, where: bytes | Handle, target: bytes | None = None, *,
-           may_be_missing: bool = False) -> ReportedOperation:
+    def of(
+        self, operation: str, where: bytes | Handle, target: bytes | None = None, *, may_be_missing: bool = False
+    ) -> ReportedOperation:
         """Returns a context manager that reports an error of its block. `target` is the operation's second path.
 
         With `may_be_missing`, the client is only probing, so "not found" is not reported.
         """
         return ReportedOperation(self, operation, where, target, may_be_missing)
 
-    async def report(self, operation: str, where: bytes | Handle, error: Exception,
-                     target: bytes | None = None) -> None:
+    async def report(
+        self, operation: str, where: bytes | Handle, error: Exception, target: bytes | None = None
+    ) -> None:
         """Reports a failed operation on a path as the client sent it, or on an open handle.
 
         The operations UPLOAD and DOWNLOAD are opens. An error that has failed an open upload is left to its end.
@@ -153,8 +166,9 @@ class FailureReporter:
             operation += f" to {clipped(path_text(names_of(target)))}"
         await self.send(OperationFailed(self._user.id, operation, path, reason_of(error), message_of(error), size))
 
-    def of_upload(self, upload: Upload | InlineHandle, error: Exception | None = None, *,
-                  is_aborted: bool = False) -> OperationFailed | None:
+    def of_upload(
+        self, upload: Upload | InlineHandle, error: Exception | None = None, *, is_aborted: bool = False
+    ) -> OperationFailed | None:
         """Returns the report of an upload that ends without being published, or None if it has nothing to publish.
 
         `error` is that of its commit, or None if it is interrupted. `is_aborted` means that the client has given up.

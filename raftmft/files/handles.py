@@ -207,8 +207,14 @@ class InlineHandle:
         if self.ordinary is not None:
             return self.ordinary.upload.present_attrs(uid)
         attrs, touched = self.attrs, int(self.touched_s)
-        return FileAttrs(self.size, uid, uid, S_IFREG | attrs.get("mode", self.target.mode),
-                         attrs.get("atime", touched), attrs.get("mtime", touched))
+        return FileAttrs(
+            self.size,
+            uid,
+            uid,
+            S_IFREG | attrs.get("mode", self.target.mode),
+            attrs.get("atime", touched),
+            attrs.get("mtime", touched),
+        )
 
 
 DOTS = (b".", b"..")
@@ -242,8 +248,7 @@ class Directory:
         del self.entries[:count]
 
     def apply_budget(self, budget: Budget) -> None:
-        """Discards the unsent names if the worker's budget has no space for them. They are fetched again when needed.
-        """
+        """Discards the unsent names if the worker's budget has no space for them. They are fetched again when needed."""
         if budget.worker is None:
             return
         if not self.entries:

@@ -94,8 +94,14 @@ class InlineRegistry:
 class InlineUploads:
     """The inline uploads of one channel. `new_upload` opens an upload that the node has begun."""
 
-    def __init__(self, registry: InlineRegistry, lookup: Lookup, user: UserSession, handles: OpenHandles,
-                 new_upload: Callable[..., Upload]) -> None:
+    def __init__(
+        self,
+        registry: InlineRegistry,
+        lookup: Lookup,
+        user: UserSession,
+        handles: OpenHandles,
+        new_upload: Callable[..., Upload],
+    ) -> None:
         self._registry, self._lookup, self._user = registry, lookup, user
         self._handles, self._new_upload = handles, new_upload
 
@@ -111,14 +117,27 @@ class InlineUploads:
         # Without truncation, the open may have to join another upload (sharing.py).
         if open_uploads >= (MAX_PER_SESSION if how.truncate else 1):
             return None
-        prepared = await self._lookup.ask(PrepareUpload(
-            user.id, path, how.truncate, mode, user.new_files_in_a_row < LOOK_AHEAD_FILES and not how.is_unacknowledged,
-            how.follows_barrier, how.is_unacknowledged))
+        prepared = await self._lookup.ask(
+            PrepareUpload(
+                user.id,
+                path,
+                how.truncate,
+                mode,
+                user.new_files_in_a_row < LOOK_AHEAD_FILES and not how.is_unacknowledged,
+                how.follows_barrier,
+                how.is_unacknowledged,
+            )
+        )
         user.new_files_in_a_row = 0 if prepared is None or prepared.target.file else user.new_files_in_a_row + 1
         if prepared is None:
             return None
-        if prepared.target.file and prepared.needs_note and not await self._lookup.ask(
-                NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")):
+        if (
+            prepared.target.file
+            and prepared.needs_note
+            and not await self._lookup.ask(
+                NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")
+            )
+        ):
             return None
         if user.overlapping.used and (turn := current_turn()) is not None and not await turn.confirm(prepared.target):
             return await self.open(path, how, mode)
@@ -139,11 +158,17 @@ class InlineUploads:
         """Accepts the bytes if the upload stays inline with them. Otherwise changes nothing and returns False."""
         size, end = handle.size, offset + len(data)
         growth = end - size if end > size else 0
-        if (not handle.is_inline or handle.is_synced or offset > size
-                or 0 < handle.max_size < end or self._registry.bytes + growth > MAX_WORKER_BYTES):
+        if (
+            not handle.is_inline
+            or handle.is_synced
+            or offset > size
+            or 0 < handle.max_size < end
+            or self._registry.bytes + growth > MAX_WORKER_BYTES
+        ):
             return False
-        if end > MAX_INLINE_BYTES and (end > (handle.staging_limit or 0)
-                                       or self._registry.bytes + growth > STAGING_BELOW_BYTES):
+        if end > MAX_INLINE_BYTES and (
+            end > (handle.staging_limit or 0) or self._registry.bytes + growth > STAGING_BELOW_BYTES
+        ):
             return False
         if end > offset:
             handle.data[offset:end] = data
@@ -156,8 +181,13 @@ class InlineUploads:
         if handle.lock.locked():
             return False  # another channel is publishing the file, and has already sent its attributes
         uid = self._user.uid
-        if not (handle.is_inline and not handle.is_synced and attrs.size in (None, handle.size)
-                and attrs.uid in (None, uid) and attrs.gid in (None, uid)):
+        if not (
+            handle.is_inline
+            and not handle.is_synced
+            and attrs.size in (None, handle.size)
+            and attrs.uid in (None, uid)
+            and attrs.gid in (None, uid)
+        ):
             return False
         handle.attrs.update((key, value) for key, value in attrs.settable().items() if key not in ("uid", "gid"))
         return True
@@ -222,9 +252,17 @@ class InlineUploads:
 
     async def _publish_staged(self, handle: InlineHandle) -> bool:
         async def send() -> None:
-            handle.published_version = await self._lookup.ask(PublishStaged(
-                self._user.id, handle.path, handle.target, chunk.number, chunk.content, chunk.digest,
-                Attrs(**handle.attrs)))
+            handle.published_version = await self._lookup.ask(
+                PublishStaged(
+                    self._user.id,
+                    handle.path,
+                    handle.target,
+                    chunk.number,
+                    chunk.content,
+                    chunk.digest,
+                    Attrs(**handle.attrs),
+                )
+            )
             self._forget(handle)
 
         registry = self._registry
@@ -241,9 +279,19 @@ class InlineUploads:
 
     async def _put(self, handle: InlineHandle, goes_on: bool) -> None:
         data = handle.data
-        synced = await self._lookup.ask(PutFile(
-            self._user.id, handle.path, handle.target, len(data), self._registry.stored_form(data) if data else b"",
-            blake3(data).hexdigest(), Attrs(**handle.attrs), goes_on, handle.reports_version))
+        synced = await self._lookup.ask(
+            PutFile(
+                self._user.id,
+                handle.path,
+                handle.target,
+                len(data),
+                self._registry.stored_form(data) if data else b"",
+                blake3(data).hexdigest(),
+                Attrs(**handle.attrs),
+                goes_on,
+                handle.reports_version,
+            )
+        )
         if synced is None:
             return
         if isinstance(synced, int):
@@ -251,8 +299,13 @@ class InlineUploads:
         else:
             handle.continue_from(synced.published)
             if synced.is_live:
-                await self._replace(handle, synced.published.version, synced.published.file,
-                                    reports_close=synced.published.reports_close, has_quota=synced.has_quota)
+                await self._replace(
+                    handle,
+                    synced.published.version,
+                    synced.published.file,
+                    reports_close=synced.published.reports_close,
+                    has_quota=synced.has_quota,
+                )
 
     # --- registering ---------------------------------------------------------------------------------------------
     async def registered(self, handle: InlineHandle) -> WriteHandle:
@@ -308,19 +361,33 @@ class InlineUploads:
                     if other.failure is not None and not isinstance(other.failure, Refused):
                         raise other.failure
                 staged_s = 0.0 if handle.staged_at_s is None else time.monotonic() - handle.staged_at_s
-                live = await self._lookup.ask(RegisterUpload(
-                    self._user.id, handle.path, handle.target, handle.is_synced,
-                    round(1000 * min(staged_s, MAX_STAGING_S))))
+                live = await self._lookup.ask(
+                    RegisterUpload(
+                        self._user.id,
+                        handle.path,
+                        handle.target,
+                        handle.is_synced,
+                        round(1000 * min(staged_s, MAX_STAGING_S)),
+                    )
+                )
                 await self._replace(handle, live.upload, live.file, has_quota=live.has_quota)
             except RaftmftError as error:
                 self._fail(handle, error)
 
-    async def _replace(self, handle: InlineHandle, number: int, file: int, *, has_quota: bool,
-                       reports_close: bool = False) -> None:
+    async def _replace(
+        self, handle: InlineHandle, number: int, file: int, *, has_quota: bool, reports_close: bool = False
+    ) -> None:
         """Continues with an ordinary upload that is live under this number."""
         handle.is_inline = False
-        begun = Begun(number, file, S_IFREG | handle.target.mode, Base(handle.target.base, EMPTY, []),
-                      max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
+        begun = Begun(
+            number,
+            file,
+            S_IFREG | handle.target.mode,
+            Base(handle.target.base, EMPTY, []),
+            max_size=handle.max_size,
+            reports_close=reports_close,
+            has_quota=has_quota,
+        )
         upload = self._new_upload(begun, handle.path, is_truncated=not handle.is_synced)
         if file and not handle.is_synced:
             age_s = time.monotonic() - handle.began_s if handle.size else 0.0

@@ -24,15 +24,26 @@ from raftmft.wire.worker.names import PARTIAL
 from raftmft.wire.worker.reads import OpenFile
 from raftmft.wire.worker.uploads import BeginUpload
 
-STALE_SIZE = ("this session was told the progress of its interrupted upload as the size of this file; finish that "
-              "upload, or download the file with another program")
+STALE_SIZE = (
+    "this session was told the progress of its interrupted upload as the size of this file; finish that "
+    "upload, or download the file with another program"
+)
 
 
 class Opener:
     """The opens of one channel. The caller adds a new handle to `handles`. All methods raise one of FILE_ERRORS."""
 
-    def __init__(self, link: NodeLink, reader: ChunkReader, lookup: Lookup, view: SenderView, user: UserSession,
-                 handles: OpenHandles, inline: InlineUploads, new_upload: Callable[..., Upload]) -> None:
+    def __init__(
+        self,
+        link: NodeLink,
+        reader: ChunkReader,
+        lookup: Lookup,
+        view: SenderView,
+        user: UserSession,
+        handles: OpenHandles,
+        inline: InlineUploads,
+        new_upload: Callable[..., Upload],
+    ) -> None:
         self._link, self._reader, self._lookup, self._view = link, reader, lookup, view
         self._user, self._handles, self._inline, self._new_upload = user, handles, inline, new_upload
 
@@ -89,9 +100,17 @@ class Opener:
             upload = self._new_upload(begun, path, is_truncated=True)
             upload.guard = ResumeGuard(None, reported=reported, resumes_overwrite=True)
         else:
-            begun = await self._lookup.ask(BeginUpload(
-                self._user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
-                append=how.append, mode=mode))
+            begun = await self._lookup.ask(
+                BeginUpload(
+                    self._user.id,
+                    path,
+                    create=how.create,
+                    truncate=how.truncate,
+                    exclusive=how.create and how.exclusive,
+                    append=how.append,
+                    mode=mode,
+                )
+            )
             upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
             await self._view.guard(upload, begun, how, reported)
         if upload.guard and reported and retried_at is not None:

@@ -64,8 +64,18 @@ MAY_FOLLOW: dict[Kind, frozenset[Kind]] = {
 """For each kind, the earlier operations that may still be in progress when it starts."""
 _LOCKED = frozenset({uploads.PutFile, uploads.PublishStaged})
 """Their sender holds a lock that earlier operations may need, so it waits for its turn and repeats them by itself."""
-_CHANGES = _LOCKED | {uploads.BeginUpload, uploads.Publish, names.MakeDirectory, names.RemoveDirectory, names.Remove,
-                      names.Rename, names.SetAttrs, names.Symlink, names.HardLink, uploads.PublishInline}
+_CHANGES = _LOCKED | {
+    uploads.BeginUpload,
+    uploads.Publish,
+    names.MakeDirectory,
+    names.RemoveDirectory,
+    names.Remove,
+    names.Rename,
+    names.SetAttrs,
+    names.Symlink,
+    names.HardLink,
+    uploads.PublishInline,
+}
 """The requests that complete their operation if they succeed. The node keeps their order (node/runtime/ordering.py)."""
 _PREPARATIONS = frozenset({uploads.PrepareUpload, uploads.NoteOverwrite, uploads.StagingLimit})
 """The requests that do not wait for earlier operations. An open is repeated if `Turn.confirm` fails."""
@@ -242,8 +252,9 @@ class Turn:
         earlier, self._unconfirmed = self._unconfirmed, []
         await _until_ended([turn for turn in earlier if turn.access.kind is Kind.CREATE])
         changes = [turn for turn in earlier if turn._has_sent or turn.access.kind is Kind.COMMIT]
-        conflicts = [turn for turn in changes if (other := turn.access.target) is None
-                     or may_be_same_file(other, target)]
+        conflicts = [
+            turn for turn in changes if (other := turn.access.target) is None or may_be_same_file(other, target)
+        ]
         await _until_ended(conflicts)
         return not conflicts
 

@@ -60,7 +60,8 @@ def is_content_missing(error: Exception) -> bool:
 def is_out_of_step(error: Exception) -> bool:
     """Returns whether a request had the wrong offset or was taken over, so that the client must ask for the offset."""
     return isinstance(error, Refused) and (
-        error.code == Code.STALE_UPLOAD or (error.code == Code.CONFLICT and str(error).startswith(WRONG_OFFSET)))
+        error.code == Code.STALE_UPLOAD or (error.code == Code.CONFLICT and str(error).startswith(WRONG_OFFSET))
+    )
 
 
 class Resumables:
@@ -248,8 +249,9 @@ class Writer:
     async def _publish(self) -> None:
         upload = self._upload
         # A client that stops waiting would revoke this writer, unless the checkpoint has all bytes.
-        if upload.checkpoints.size < upload.size and (upload.size > QUICK_PUBLISH_BYTES
-                                                      or self._digest.size < upload.size):
+        if upload.checkpoints.size < upload.size and (
+            upload.size > QUICK_PUBLISH_BYTES or self._digest.size < upload.size
+        ):
             await upload.checkpoints.now()
         await self._digest.catch_up(upload)
         self._digest.verify(upload.size)

@@ -111,8 +111,11 @@ class SenderView:
     def _disclose(self, old: Entry, progress: int | None) -> int:
         """Returns the progress of an overwrite. Raises CannotResume if there is none, or if it could shorten a read."""
         user = self._user
-        if (progress is None or max(len(user.told_progress), len(self.told_progress)) >= MAX_OLD_VERSIONS
-                or any(handles.is_reading(old.id) for handles in user.channels)):
+        if (
+            progress is None
+            or max(len(user.told_progress), len(self.told_progress)) >= MAX_OLD_VERSIONS
+            or any(handles.is_reading(old.id) for handles in user.channels)
+        ):
             raise CannotResume(UNFINISHED)
         self.told_progress.add((old.id, old.version))
         user.told_progress.add((old.id, old.version))
@@ -152,5 +155,13 @@ class SenderView:
             overwrite = Overwrite(0, hides_size=False, fingerprint=b"")
         if overwrite or reported or begun.taken_size or begun.overwritten:
             record = OverwriteRecord(upload.link, upload.session, begun.overwritten) if begun.overwritten else None
-            upload.guard = ResumeGuard(record, overwrite, reported, begun.taken_size, has_listed=self._user.has_listed,
-                                       is_append=how.append, is_readable=how.read, is_emptied=how.truncate)
+            upload.guard = ResumeGuard(
+                record,
+                overwrite,
+                reported,
+                begun.taken_size,
+                has_listed=self._user.has_listed,
+                is_append=how.append,
+                is_readable=how.read,
+                is_emptied=how.truncate,
+            )

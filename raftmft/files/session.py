@@ -79,8 +79,7 @@ Digests = tuple[str, bytes]
 
 @dataclass(frozen=True, slots=True)
 class FileServices:
-    """What all file sessions of a worker share. `window_chunks`: how many chunks of an upload may await their copies.
-    """
+    """What all file sessions of a worker share. `window_chunks`: how many chunks of an upload may await their copies."""
 
     link: NodeLink
     writer: ChunkWriter
@@ -108,8 +107,16 @@ class FileSession:
         self._view = SenderView(self._lookup, user)
         self._ask = self._lookup.ask
         self._inline = InlineUploads(services.inline, self._lookup, user, self._handles, self._new_upload)
-        self._opener = Opener(services.link, services.reader, self._lookup, self._view, user, self._handles,
-                              self._inline, self._new_upload)
+        self._opener = Opener(
+            services.link,
+            services.reader,
+            self._lookup,
+            self._view,
+            user,
+            self._handles,
+            self._inline,
+            self._new_upload,
+        )
         self._attrs = AttrSetter(self._lookup, user, self._new_upload)
         self._ids = operation_ids.OperationIds()
         self._failures = FailureReporter(services.link, user)
@@ -183,8 +190,14 @@ class FileSession:
         self.user.has_renamed = True
         self.user.reported_sizes.clear()
         async with self._failures.of("rename", source, target):
-            await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
-                                   await self._resolve(target, Slash.IGNORED), replace))
+            await self._ask(
+                Rename(
+                    self.user.id,
+                    await self._resolve(source, Slash.ITSELF),
+                    await self._resolve(target, Slash.IGNORED),
+                    replace,
+                )
+            )
 
     async def symlink(self, path: bytes, target: bytes) -> None:
         """Creates a symbolic link at `path`."""
@@ -196,8 +209,11 @@ class FileSession:
         """Gives the file at `source` the additional name `target`."""
         self._begin()
         async with self._failures.of("link", source, target):
-            await self._ask(HardLink(self.user.id, await self._resolve(source, Slash.ITSELF),
-                                     await self._resolve(target, Slash.ITSELF)))
+            await self._ask(
+                HardLink(
+                    self.user.id, await self._resolve(source, Slash.ITSELF), await self._resolve(target, Slash.ITSELF)
+                )
+            )
 
     async def set_attrs(self, path: bytes, attrs: FileAttrs, *, follow: bool = True) -> None:
         """Sets the attributes that are not None. A new size publishes a new version of the file."""
@@ -282,9 +298,19 @@ class FileSession:
 
     def _new_upload(self, begun: Begun, path: Path, *, is_append: bool = False, is_truncated: bool = False) -> Upload:
         services = self._services
-        upload = Upload(services.link, services.writer, services.reader, self.user.budget, self.user.id, begun,
-                        services.timings, path=path, window=services.window_chunks, is_append=is_append,
-                        is_truncated=is_truncated)
+        upload = Upload(
+            services.link,
+            services.writer,
+            services.reader,
+            self.user.budget,
+            self.user.id,
+            begun,
+            services.timings,
+            path=path,
+            window=services.window_chunks,
+            is_append=is_append,
+            is_truncated=is_truncated,
+        )
         if is_truncated and self.user.resumes_overwrites:
             upload.checkpoints.enable()
         if not self.keeps_partials:
@@ -343,8 +369,11 @@ class FileSession:
         """Copies `data` into the upload, once the bandwidth limit and the memory budget allow it."""
         self._ids.begin()
         await self._receive(len(data))
-        if not (isinstance(handle, InlineHandle) and await self._inline.may_reach(handle, offset + len(data))
-                and self._inline.try_write(handle, offset, data)):
+        if not (
+            isinstance(handle, InlineHandle)
+            and await self._inline.may_reach(handle, offset + len(data))
+            and self._inline.try_write(handle, offset, data)
+        ):
             try:
                 await writable(await self._ordinary(handle)).write(offset, data)
             except FILE_ERRORS as error:
@@ -524,8 +553,18 @@ class FileSession:
 
     def parts(self) -> SessionParts:
         """Returns the session's internals, for other modules of the file layer."""
-        return SessionParts(self._lookup, self._handles, self._failures, self._services.inline, self._traffic, self._up,
-                            self._begin, self._new_upload, self._inline.may_reach, self._receive)
+        return SessionParts(
+            self._lookup,
+            self._handles,
+            self._failures,
+            self._services.inline,
+            self._traffic,
+            self._up,
+            self._begin,
+            self._new_upload,
+            self._inline.may_reach,
+            self._receive,
+        )
 
     async def upload_of(self, handle: Handle) -> Upload:
         """Returns the upload of a handle, which is registered if it was inline. For other modules of the file layer."""
@@ -557,8 +596,9 @@ class FileSession:
         _stop_reading(handle, ending)
         return handle if isinstance(handle, InlineHandle) else None
 
-    async def _end_unpublished(self, upload: Upload | InlineHandle, *, is_aborted: bool = False,
-                               discards: bool = False) -> None:
+    async def _end_unpublished(
+        self, upload: Upload | InlineHandle, *, is_aborted: bool = False, discards: bool = False
+    ) -> None:
         """Suspends or discards an upload, and reports it. An inline upload gets here only if it has already failed."""
         report = self._failures.of_upload(upload, is_aborted=is_aborted)  # before the last checkpoint can fail too
         if isinstance(upload, Upload):

@@ -62,8 +62,9 @@ class StreamUpload:
 
     _handle: Handle
 
-    def __init__(self, files: FileSession, path: bytes, how: WriteMode = REPLACE, *, offset: int = 0,
-                 is_resumable: bool = True) -> None:
+    def __init__(
+        self, files: FileSession, path: bytes, how: WriteMode = REPLACE, *, offset: int = 0, is_resumable: bool = True
+    ) -> None:
         self._files, self._path, self._how, self._offset = files, path, how, offset
         self._whole = None if is_resumable else WholeUpload(files, path, None, how=how)
         self._endings = AsyncExitStack()
@@ -92,8 +93,9 @@ class StreamUpload:
             raise
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                        traceback: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         await self._endings.__aexit__(kind, error, traceback)
 
     async def write(self, data: memoryview) -> None:
@@ -148,8 +150,14 @@ class StreamUpload:
         try:
             _, path, found = await _look(self._files, self._path)
             entry, caveat = found.entry, found.caveat
-            if (entry and caveat and caveat.kind == PARTIAL and caveat.progress != entry.size and self._how == APPEND
-                    and path not in self._files.user.reported_sizes):
+            if (
+                entry
+                and caveat
+                and caveat.kind == PARTIAL
+                and caveat.progress != entry.size
+                and self._how == APPEND
+                and path not in self._files.user.reported_sizes
+            ):
                 raise CannotResume("an upload of another protocol can be continued only after SIZE or REST")
             if entry is None and self._how == CONTINUE:
                 raise CannotResume("there is nothing to resume")

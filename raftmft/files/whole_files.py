@@ -79,8 +79,12 @@ class WholeFiles:
         if caveat is not None and caveat.kind == OLD_VERSION:
             raise CannotResume(UNFINISHED)
 
-    async def pages(self, directory: Described, after: bytes = b"", most: int | None = None,
-                    ) -> AsyncIterator[tuple[list[Row], bool]]:
+    async def pages(
+        self,
+        directory: Described,
+        after: bytes = b"",
+        most: int | None = None,
+    ) -> AsyncIterator[tuple[list[Row], bool]]:
         """Yields pages of at most `most` names in all, in byte order after `after`, each with whether more follow.
 
         The names are at least as recent as the description.
@@ -89,7 +93,8 @@ class WholeFiles:
         while has_more and most != 0:
             async with self._failures.of("list", path_bytes(directory.path)):
                 page = await self._lookup.ask(
-                    ListDirectory(self._session, directory.path, after, min(PAGE_NAMES, most or PAGE_NAMES)))
+                    ListDirectory(self._session, directory.path, after, min(PAGE_NAMES, most or PAGE_NAMES))
+                )
             has_more = page.more and bool(page.rows)
             after, most = page.rows[-1][0] if has_more else b"", most and most - len(page.rows)
             yield page.rows, has_more
@@ -148,7 +153,8 @@ class WholeFiles:
             return await self._files.remove(path)
         async with self._failures.of("remove", path):
             self._files.user.removed(
-                await self._lookup.ask(messages.RemoveIf(self._session, await self._begin(path), condition)))
+                await self._lookup.ask(messages.RemoveIf(self._session, await self._begin(path), condition))
+            )
 
     async def remove_tree(self, top: Path, is_wanted: Callable[[], bool]) -> None:
         """Removes a directory with everything in it, while `is_wanted`. `top` must have its links resolved.
@@ -253,7 +259,8 @@ class WholeFiles:
         return (await self._lookup.ask(ListDirectory(self._session, directory, b"", MAX_CONCURRENT))).rows
 
     async def _remove_files(self, paths: list[Path]) -> None:
-        for error in await asyncio.gather(*(self._files.remove(path_bytes(path)) for path in paths),
-                                          return_exceptions=True):
+        for error in await asyncio.gather(
+            *(self._files.remove(path_bytes(path)) for path in paths), return_exceptions=True
+        ):
             if error is not None and not (isinstance(error, Refused) and error.code == Code.NOT_FOUND):
                 raise error

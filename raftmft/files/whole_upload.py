@@ -56,8 +56,17 @@ class WholeUpload:
 
     _handle: Handle
 
-    def __init__(self, files: FileSession, path: bytes, size: int | None, condition: Precondition | None = None, *,
-                 mode: int | None = None, is_checked_first: bool = False, how: WriteMode = REPLACE) -> None:
+    def __init__(
+        self,
+        files: FileSession,
+        path: bytes,
+        size: int | None,
+        condition: Precondition | None = None,
+        *,
+        mode: int | None = None,
+        is_checked_first: bool = False,
+        how: WriteMode = REPLACE,
+    ) -> None:
         self._files, self._path, self._condition, self._mode = files, path, condition, mode
         self._how = how
         parts = files.parts()
@@ -94,8 +103,11 @@ class WholeUpload:
         self._size += len(data)
         if not offset:
             await announce_size(self._files, self._handle, self._announced)
-        if (self._size > self._space_bytes and not await _is_staged(self._files, self._handle, self._size)
-                and (await self._files.upload_of(self._handle)).reservation is None):
+        if (
+            self._size > self._space_bytes
+            and not await _is_staged(self._files, self._handle, self._size)
+            and (await self._files.upload_of(self._handle)).reservation is None
+        ):
             await self._check(self._size, None)
         if not self._files.try_write(self._handle, offset, data):
             await self._files.write(self._handle, offset, data)

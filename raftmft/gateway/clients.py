@@ -85,10 +85,14 @@ class Clients:
     def __init__(self, settings: GatewaySettings, listen: str, members: Members, admission: Admission) -> None:
         self._members, self._admission = members, admission
         self._loop, self._pumps = asyncio.get_running_loop(), Pumps(descriptors.are_few)
-        self._ftp = FtpSettings(listen, port_range_of(settings.ftp_passive_ports),
-                                advertised_of(settings.ftp_advertise),
-                                frozenset({*settings.client_ports.values(), settings.member_port}),
-                                arrival_advice=ARRIVAL_ADVICE, is_reserved=descriptors.are_exhausted)
+        self._ftp = FtpSettings(
+            listen,
+            port_range_of(settings.ftp_passive_ports),
+            advertised_of(settings.ftp_advertise),
+            frozenset({*settings.client_ports.values(), settings.member_port}),
+            arrival_advice=ARRIVAL_ADVICE,
+            is_reserved=descriptors.are_exhausted,
+        )
         self.passive = PassivePorts(self._ftp.passive_ports)
         self.refused = self._lingering = 0
         self._refusals, self._failures, self._unserved = LimitedLog(log), LimitedLog(log), LimitedLog(log)
@@ -112,8 +116,16 @@ class Clients:
                     limit.reschedule(None)  # waiting does not count toward the time to log in
                     await admission.pace(address, service.protocol, lambda: has_left(connection))
                     session = secrets.token_bytes(TICKET_SIZE) if service.protocol == FTPS else b""
-                    request = Open(bytes(TICKET_SIZE), service.protocol, str(address), client[1], 0, session,
-                                   service.is_implicit, header is not None)
+                    request = Open(
+                        bytes(TICKET_SIZE),
+                        service.protocol,
+                        str(address),
+                        client[1],
+                        0,
+                        session,
+                        service.is_implicit,
+                        header is not None,
+                    )
                     gives_up_s = self._loop.time() + PATIENCE_S
                     async with turn(admission.routing, str(address)):
                         limit.reschedule(deadline_s := self._loop.time() + left_s)
@@ -122,15 +134,20 @@ class Clients:
                 self.refused += 1
                 return
             except (Refused, Overloaded) as error:
-                self._refusals.say("refused a connection from %s: %s", client[0], error,
-                                   extra=fields(address=client[0]))
+                self._refusals.say(
+                    "refused a connection from %s: %s", client[0], error, extra=fields(address=client[0])
+                )
                 counted.close()
                 return await self._refuse(connection, service.refusal(BUSY))
             except TimeoutError:
                 route = None
             if route is None:
-                self._unserved.say("no member can serve the %s connection from %s; see raftmft status",
-                                   service.protocol.upper(), client[0], extra=fields(address=client[0]))
+                self._unserved.say(
+                    "no member can serve the %s connection from %s; see raftmft status",
+                    service.protocol.upper(),
+                    client[0],
+                    extra=fields(address=client[0]),
+                )
                 return await self._refuse(connection, service.refusal(NO_MEMBER))
             await self._join(connection, route, header)
 
@@ -147,15 +164,21 @@ class Clients:
                 held.enter_context(self._admission.share(address, FTPS))
                 link = await owner.forward(connection.getsockname()[1], str(address))
             except (Refused, OSError) as error:
-                self._unforwarded.say("did not forward a data connection from %s to the gateway %s: %s", peer[0],
-                                      owner.peer.name, str(error) or "timed out", extra=fields(address=peer[0]))
+                self._unforwarded.say(
+                    "did not forward a data connection from %s to the gateway %s: %s",
+                    peer[0],
+                    owner.peer.name,
+                    str(error) or "timed out",
+                    extra=fields(address=peer[0]),
+                )
                 return
             with closing(forwarding_pump(self._pumps, connection, link, is_proxied=header is not None)) as pump:
                 while not pump.ended.done() and not is_unanswered(link):
                     await asyncio.wait([pump.ended], timeout=CHECK_LINK_S)
                 if not pump.ended.done():
-                    self._unforwarded.say("reset a data connection on which the gateway %s no longer answers",
-                                          owner.peer.name)
+                    self._unforwarded.say(
+                        "reset a data connection on which the gateway %s no longer answers", owner.peer.name
+                    )
 
     async def _proxy_header(self, connection: socket.socket, peer: Address) -> ProxyHeader | None:
         """Returns the header of a trusted load balancer, or None for any other peer. Raises Refused."""
@@ -167,8 +190,9 @@ class Clients:
                 while reader.header is None:
                     connection.recv(reader.feed(await peek(connection, MAX_BYTES)))
         except (FrameError, OSError) as error:
-            raise Refused(f"it is in proxy.trusted, but sent no valid PROXY header ({str(error) or 'timed out'})"
-                          ) from None
+            raise Refused(
+                f"it is in proxy.trusted, but sent no valid PROXY header ({str(error) or 'timed out'})"
+            ) from None
         return reader.header
 
     async def _route(self, request: Open, deadline_s: float, gives_up_s: float) -> Route | None:
@@ -184,13 +208,18 @@ class Clients:
             tried.add(member)
             try:
                 async with asyncio.timeout(FIRST_WORD_S if len(candidates) > 1 else None):
-                    return await self._ask(member, replace(
-                        request, limit_ms=max(0, int(1000 * (deadline_s - self._loop.time())))))
+                    return await self._ask(
+                        member, replace(request, limit_ms=max(0, int(1000 * (deadline_s - self._loop.time()))))
+                    )
             except Declined:
                 tried.discard(member)
             except OSError as error:
-                self._failures.say("member %s did not accept a connection (%s)", member.name, str(error) or "timed out",
-                                   extra=fields(member=member.name, address=request.host))
+                self._failures.say(
+                    "member %s did not accept a connection (%s)",
+                    member.name,
+                    str(error) or "timed out",
+                    extra=fields(member=member.name, address=request.host),
+                )
 
     async def _ask(self, member: Member, request: Open) -> Route:
         """Returns once the member has accepted the client, none of whose data has been read. Raises OSError."""
@@ -216,12 +245,24 @@ class Clients:
                 await asyncio.shield(pump.ended)
             elif not pump.ended.done():
                 keep_alive(connection, rules.keepalive_s)
-                client = Client(address, 0, 0, server_host=(header and header.server_host) or local_host,
-                                is_proxied=request.is_proxied)
-                settings = replace(self._ftp, trusted_proxies=self._admission.trusted_proxies,
-                                   allows_active=rules.allows_active)
-                await Entry(self._pumps, pump, settings, client, lambda: self._members.open(member, request),
-                            self.passive.listen).run()
+                client = Client(
+                    address,
+                    0,
+                    0,
+                    server_host=(header and header.server_host) or local_host,
+                    is_proxied=request.is_proxied,
+                )
+                settings = replace(
+                    self._ftp, trusted_proxies=self._admission.trusted_proxies, allows_active=rules.allows_active
+                )
+                await Entry(
+                    self._pumps,
+                    pump,
+                    settings,
+                    client,
+                    lambda: self._members.open(member, request),
+                    self.passive.listen,
+                ).run()
         finally:
             del member.pumps[pump]
             pump.close()

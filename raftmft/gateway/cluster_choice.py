@@ -13,8 +13,10 @@ from collections.abc import Callable, Sequence
 log = logging.getLogger(__name__)
 
 MAX_REMEMBERED = 32
-REFUSAL = ("it serves another cluster, which is the original or a restored copy of this one; to move it here, run "
-           "raftmft gateway token")
+REFUSAL = (
+    "it serves another cluster, which is the original or a restored copy of this one; to move it here, run "
+    "raftmft gateway token"
+)
 
 
 class ClusterChoice:
@@ -27,13 +29,19 @@ class ClusterChoice:
         """Returns whether to serve this cluster. `is_in_use` says whether the served one still has members here."""
         if cluster_id not in self._known:
             if self._known:
-                log.warning("%s the cluster %s, which has the same key as %s", "refusing" if is_in_use else
-                            "switching to", cluster_id, self._known[0])
+                log.warning(
+                    "%s the cluster %s, which has the same key as %s",
+                    "refusing" if is_in_use else "switching to",
+                    cluster_id,
+                    self._known[0],
+                )
             self._known.insert(int(is_in_use), cluster_id)
             del self._known[MAX_REMEMBERED:]
             try:
                 self._save(self._known)
             except OSError as error:
-                log.warning("cannot record which cluster this gateway serves (%s); make its data directory writable",
-                            error.strerror)
+                log.warning(
+                    "cannot record which cluster this gateway serves (%s); make its data directory writable",
+                    error.strerror,
+                )
         return cluster_id == self._known[0]

@@ -32,7 +32,8 @@ _TCP_INFO = struct.Struct("2xBB52xI")
 def is_unanswered(link: socket.socket, unanswered_ms: int = UNANSWERED_MS) -> bool:
     """Whether the other host has ignored several packets. One that merely does not read still answers the probes."""
     retransmits, probes, silent_ms = _TCP_INFO.unpack(
-        link.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
+        link.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+    )
     return bool(retransmits + probes >= 2 and silent_ms >= unanswered_ms)
 
 
@@ -64,8 +65,13 @@ class DeadConnections:
                     pump.close()
                     lost.append(carried.address)
             if lost and member.link is not None:
-                log.warning("reset %d connections on which member %s no longer answers; check whether a firewall has "
-                            "lost its state", len(lost), member.name, extra=fields(member=member.name))
+                log.warning(
+                    "reset %d connections on which member %s no longer answers; check whether a firewall has "
+                    "lost its state",
+                    len(lost),
+                    member.name,
+                    extra=fields(member=member.name),
+                )
                 member.link.send(Lost(tuple(lost)))
 
     def _gone(self) -> set[str]:

@@ -43,9 +43,18 @@ def store(data_dir: Path, token: GatewayToken) -> None:
         raise ConfigError(f"{data_dir} belongs to a member; run the gateway on a host without the cluster's data")
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     certificate, key = new_identity("gateway")
-    _write(path, {
-        "name": token.name, "secret": token.secret.hex(), "member_certificate": token.member_certificate.hex(),
-        "certificate": certificate.hex(), "key": key.decode(), "clusters": [], "listen": default_listen(data_dir)})
+    _write(
+        path,
+        {
+            "name": token.name,
+            "secret": token.secret.hex(),
+            "member_certificate": token.member_certificate.hex(),
+            "certificate": certificate.hex(),
+            "key": key.decode(),
+            "clusters": [],
+            "listen": default_listen(data_dir),
+        },
+    )
 
 
 def default_listen(data_dir: Path) -> str:
@@ -74,8 +83,11 @@ def load(data_dir: Path) -> Identity:
         clusters = ClusterChoice(table["clusters"], lambda known: _write(path, {**table, "clusters": known}))
         return Identity(str(table["name"]), bytes.fromhex(table["secret"]), context, clusters, certificate, key)
     except FileNotFoundError:
-        raise ConfigError(f"{data_dir} has no enrolled gateway; run 'raftmft gateway add NAME --address HOST' on a "
-                          "member, and give its token with --token") from None
+        raise ConfigError(
+            f"{data_dir} has no enrolled gateway; run 'raftmft gateway add NAME --address HOST' on a "
+            "member, and give its token with --token"
+        ) from None
     except (AttributeError, KeyError, TypeError, ValueError, ssl.SSLError):
-        raise ConfigError(f"{path} is damaged; run 'raftmft gateway token NAME' on a member, and give the new token "
-                          "with --token") from None
+        raise ConfigError(
+            f"{path} is damaged; run 'raftmft gateway token NAME' on a member, and give the new token with --token"
+        ) from None

@@ -31,8 +31,12 @@ from raftmft.wire.gateway import HEARTBEAT_S, MAX_ADDRESSES, Report
 
 log = logging.getLogger(__name__)
 
-SERVICES = {"sftp_port": Service(SFTP), "https_port": Service(HTTPS), "ftp_port": Service(FTPS),
-            "ftp_implicit_port": Service(FTPS, is_implicit=True)}
+SERVICES = {
+    "sftp_port": Service(SFTP),
+    "https_port": Service(HTTPS),
+    "ftp_port": Service(FTPS),
+    "ftp_implicit_port": Service(FTPS, is_implicit=True),
+}
 CLOSE_AFTER_S = 5.0
 """A port closes when no member has served its protocol for this long, so that clients and keepalived fail over."""
 ADVISE_AFTER_S = 30.0
@@ -48,14 +52,20 @@ class Gateway:
         self.stopping, self.stopping_now = asyncio.Event(), asyncio.Event()
         self._members = Members(identity.secret, identity.clusters, self._update)
         self._admission = Admission(settings.max_connections)
-        self._ports = {name: Port(option_of(name), settings.listen, port, partial(self._serve, SERVICES[name]))
-                       for name, port in settings.client_ports.items()}
+        self._ports = {
+            name: Port(option_of(name), settings.listen, port, partial(self._serve, SERVICES[name]))
+            for name, port in settings.client_ports.items()
+        }
         self._listen: str = next(iter(self._ports.values())).socket.getsockname()[0]
         self._clients = Clients(settings, self._listen, self._members, self._admission)
         self._pool = Pool(identity, self._listen, self._clients.passive, self._members.tickets, self._clients.forward)
         self._has_ftps = bool(settings.ftp_port or settings.ftp_implicit_port)
-        self._member_port = Port("--member-port", settings.member_listen or settings.listen, settings.member_port,
-                                 MemberPort(self._members, identity.context, self._pool).serve)
+        self._member_port = Port(
+            "--member-port",
+            settings.member_listen or settings.listen,
+            settings.member_port,
+            MemberPort(self._members, identity.context, self._pool).serve,
+        )
         for option, value in (*KEEPALIVE, (socket.TCP_DEFER_ACCEPT, DEFER_ACCEPT_S)):
             self._member_port.socket.setsockopt(socket.IPPROTO_TCP, option, value)
         self._offered_s = dict.fromkeys(self._ports, self._loop.time())
@@ -64,8 +74,12 @@ class Gateway:
     async def run(self) -> None:
         """Serves until `stopping` is set and the clients have finished, or their time is up. It resets the rest."""
         self._member_port.open()
-        log.info("gateway %s %s is waiting for members on port %d", self._identity.name, __version__,
-                 self._settings.member_port)
+        log.info(
+            "gateway %s %s is waiting for members on port %d",
+            self._identity.name,
+            __version__,
+            self._settings.member_port,
+        )
         _notify("READY=1")
         async with asyncio.TaskGroup() as group:
             reporting = group.create_task(self._report())
@@ -85,13 +99,23 @@ class Gateway:
             dead_connections.reset(members)
             names = sorted(member.name for member in members)
             addresses = sorted(dead_connections.known) if self._listen in ("0.0.0.0", "::") else [self._listen]
-            self._members.send_report(Report(
-                __version__, tuple(names), self._admission.connections, self._clients.refused, ports,
-                listen=self._listen, addresses=tuple(addresses[:MAX_ADDRESSES]),
-                passive_ports=self._settings.ftp_passive_ports if self._has_ftps else "",
-                advertise=self._settings.ftp_advertise, peers=self._pool.reachable(),
-                unopened_ports=self._pool.unopened, outcomes=self._clients.passive.outcomes(),
-                private_address=self._clients.passive.private_address()))
+            self._members.send_report(
+                Report(
+                    __version__,
+                    tuple(names),
+                    self._admission.connections,
+                    self._clients.refused,
+                    ports,
+                    listen=self._listen,
+                    addresses=tuple(addresses[:MAX_ADDRESSES]),
+                    passive_ports=self._settings.ftp_passive_ports if self._has_ftps else "",
+                    advertise=self._settings.ftp_advertise,
+                    peers=self._pool.reachable(),
+                    unopened_ports=self._pool.unopened,
+                    outcomes=self._clients.passive.outcomes(),
+                    private_address=self._clients.passive.private_address(),
+                )
+            )
             _notify("WATCHDOG=1")
             await asyncio.sleep(HEARTBEAT_S)
 
@@ -130,8 +154,9 @@ class Gateway:
         _notify("STOPPING=1")
         finished: asyncio.Future[Any] = asyncio.gather(*tasks, return_exceptions=True)
         impatient = asyncio.ensure_future(self.stopping_now.wait())
-        await asyncio.wait([finished, impatient], timeout=self._settings.drain_timeout,
-                           return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            [finished, impatient], timeout=self._settings.drain_timeout, return_when=asyncio.FIRST_COMPLETED
+        )
         impatient.cancel()
         for task in tasks:
             task.cancel()
@@ -151,7 +176,8 @@ def run(settings: GatewaySettings, identity: Identity) -> None:
         gateway = Gateway(settings, identity)
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(
-                number, lambda: (gateway.stopping_now if gateway.stopping.is_set() else gateway.stopping).set())
+                number, lambda: (gateway.stopping_now if gateway.stopping.is_set() else gateway.stopping).set()
+            )
         await gateway.run()
 
     uvloop.run(serve())

@@ -50,12 +50,19 @@ class MemberPort:
                     if await self._identify(connection):
                         unless_taken.pop_all()
         except ssl.SSLError:
-            self._refusals.say("refused a connection from %s to the member port, because it lacks the key for this "
-                               "gateway's token; if that is a member, run raftmft gateway token", peer[0],
-                               extra=fields(address=peer[0]))
+            self._refusals.say(
+                "refused a connection from %s to the member port, because it lacks the key for this "
+                "gateway's token; if that is a member, run raftmft gateway token",
+                peer[0],
+                extra=fields(address=peer[0]),
+            )
         except OSError as error:
-            log.debug("a connection from %s to the member port failed: %s", peer[0], str(error) or "timed out",
-                      extra=fields(address=peer[0]))
+            log.debug(
+                "a connection from %s to the member port failed: %s",
+                peer[0],
+                str(error) or "timed out",
+                extra=fields(address=peer[0]),
+            )
         finally:
             self._unidentified.pop(timeout, None)
 
@@ -63,7 +70,8 @@ class MemberPort:
         """Returns whether the connection has a new owner."""
         if await peek(connection, 1) == TLS_HANDSHAKE:
             await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: ControlLink(self._members), socket.socket(fileno=connection.detach()), ssl=self._context)
+                lambda: ControlLink(self._members), socket.socket(fileno=connection.detach()), ssl=self._context
+            )
             return True
         if (magic := await read_exactly(connection, len(MAGIC))) == POOL_MAGIC:
             return await self._pool.accept(connection)

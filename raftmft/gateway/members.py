@@ -92,8 +92,9 @@ class ControlLink(asyncio.Protocol):
 class Members:
     """`on_change` is called when the rules or the offered protocols may have changed."""
 
-    def __init__(self, secret: bytes, clusters: ClusterChoice, on_change: Callable[[], None], *,
-                 lost_s: float = wire.LOST_S) -> None:
+    def __init__(
+        self, secret: bytes, clusters: ClusterChoice, on_change: Callable[[], None], *, lost_s: float = wire.LOST_S
+    ) -> None:
         self.secret, self._clusters, self._on_change, self.lost_s = secret, clusters, on_change, lost_s
         self._loop = asyncio.get_running_loop()
         self.links: set[ControlLink] = set()

@@ -19,8 +19,10 @@ from raftmft.text.passive import is_frequent, is_private
 from raftmft.wire.worker.ftp import EXHAUSTED, TIMED_OUT
 
 MAX_REMEMBERED, REMEMBERED_S = 20, 3600.0
-ARRIVAL_ADVICE = ("gateways behind one load balancer need a pool (raftmft gateway set NAME --pool public); also check "
-                  "firewalls, --ftp-advertise and raftmft doctor")
+ARRIVAL_ADVICE = (
+    "gateways behind one load balancer need a pool (raftmft gateway set NAME --pool public); also check "
+    "firewalls, --ftp-advertise and raftmft doctor"
+)
 
 
 class _Attempt(NamedTuple):
@@ -61,8 +63,13 @@ class PassivePorts:
             del self.waiting[port.port]
             self._attempts.append(_Attempt(self._clock(), port.outcome, str(announced) if is_unreachable else ""))
             if port.outcome == TIMED_OUT and is_frequent(TIMED_OUT, self.outcomes()):  # few clients wait for the 425
-                self._missed.say("data connections often do not arrive, such as that of %s on port %d; %s",
-                                 client.address, port.port, ARRIVAL_ADVICE, extra=fields(address=client.address))
+                self._missed.say(
+                    "data connections often do not arrive, such as that of %s on port %d; %s",
+                    client.address,
+                    port.port,
+                    ARRIVAL_ADVICE,
+                    extra=fields(address=client.address),
+                )
 
         self.waiting[port.port], port.on_release = port, forget
         return port

@@ -83,8 +83,9 @@ class _Channel(asyncio.Protocol):
 class PeerLink:
     """Both control links with one peer, until `close`. `on_change` is called when `can_forward` may have changed."""
 
-    def __init__(self, identity: Identity, peer: Peer, own: PassivePorts, tickets: Tickets,
-                 on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, identity: Identity, peer: Peer, own: PassivePorts, tickets: Tickets, on_change: Callable[[], None]
+    ) -> None:
         self._identity, self.peer, self._own, self._tickets, self._on_change = identity, peer, own, tickets, on_change
         self._loop = asyncio.get_running_loop()
         self._accepted: _Channel | None = None
@@ -115,8 +116,9 @@ class PeerLink:
         """Begins TLS on a connection that claims to be the peer's, and detaches it. Raises OSError."""
         context = gateway_context(self._identity.certificate, self._identity.key, self.peer.certificate)
         channel = _Channel(self.peer.certificate, self._handle_answer)
-        await self._loop.connect_accepted_socket(lambda: channel, socket.socket(fileno=connection.detach()),
-                                                 ssl=context)
+        await self._loop.connect_accepted_socket(
+            lambda: channel, socket.socket(fileno=connection.detach()), ssl=context
+        )
         if self._is_closed or channel.ended.is_set():
             return channel.close()
         if self._accepted is not None:
@@ -150,8 +152,12 @@ class PeerLink:
                 has_warned = False
             except OSError as error:
                 if not has_warned:
-                    log.warning("cannot connect to the gateway %s at %s (%s); see raftmft doctor", self.peer.name,
-                                address_text(self.peer.host, self.peer.port), error.strerror or "no answer")
+                    log.warning(
+                        "cannot connect to the gateway %s at %s (%s); see raftmft doctor",
+                        self.peer.name,
+                        address_text(self.peer.host, self.peer.port),
+                        error.strerror or "no answer",
+                    )
                 has_warned = True
             with suppress(TimeoutError):
                 async with asyncio.timeout(wire.HEARTBEAT_S):
@@ -164,8 +170,12 @@ class PeerLink:
             self._address: Address = link.getpeername()[:2]
             link.sendall(wire.POOL_MAGIC + bytes([len(name)]) + name)
             _, channel = await self._loop.create_connection(
-                lambda: _Channel(self.peer.certificate, self._handle_request), sock=socket.socket(fileno=link.detach()),
-                ssl=context, server_hostname="", ssl_handshake_timeout=wire.SILENCE_S)
+                lambda: _Channel(self.peer.certificate, self._handle_request),
+                sock=socket.socket(fileno=link.detach()),
+                ssl=context,
+                server_hostname="",
+                ssl_handshake_timeout=wire.SILENCE_S,
+            )
         try:
             await channel.ended.wait()
         finally:

@@ -40,8 +40,9 @@ def shares_of(ports: range, names: Collection[str]) -> dict[str, tuple[int, ...]
 class Pool:
     """This gateway's part in its pool. `forward` serves a connection to a peer's port, and runs in one of `tasks`."""
 
-    def __init__(self, identity: Identity, listen: str, own: PassivePorts, tickets: Tickets,
-                 forward: Forwarder) -> None:
+    def __init__(
+        self, identity: Identity, listen: str, own: PassivePorts, tickets: Tickets, forward: Forwarder
+    ) -> None:
         self._identity, self._listen, self._own, self._tickets, self._forward = identity, listen, own, tickets, forward
         self._is_forwarding = True
         self._peers: tuple[Peer, ...] = ()
@@ -94,8 +95,12 @@ class Pool:
             self._links[name] = PeerLink(self._identity, enrolled[name], self._own, self._tickets, self._adjust_ports)
 
     def _adjust_ports(self) -> None:
-        wanted = {(self._links[name], number) for name in self.reachable() for number in self._shares[name]
-                  if self._is_forwarding}
+        wanted = {
+            (self._links[name], number)
+            for name in self.reachable()
+            for number in self._shares[name]
+            if self._is_forwarding
+        }
         for key in self._ports.keys() - wanted:
             port = self._ports.pop(key)
             port.close()

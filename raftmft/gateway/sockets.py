@@ -38,8 +38,10 @@ class Port:
                 advice = "use raftmft gateway install, whose service may open it"
             elif families.is_address_error(error):
                 advice = "add this one to the host; see --listen and --member-listen"
-            raise ConfigError(f"{option} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
-                              f"another address, or {advice}") from None
+            raise ConfigError(
+                f"{option} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
+                f"another address, or {advice}"
+            ) from None
         self._serve, self._loop = serve, asyncio.get_running_loop()
         self.number, self.is_open = port, False
         self.tasks: set[asyncio.Task[None]] = set()

@@ -20,10 +20,24 @@ CHUNK_CHARS = 16
 """This many hex digits of a chunk id are enough to identify the chunk in a log."""
 
 
-def fields(*, op: str = "", session: int | None = None, user: str = "", address: str = "", member: str = "",
-           upload: int | None = None, index: int | None = None, epoch: int | None = None, worker: int | None = None,
-           chunk: bytes = b"", file: object = None, request: str = "", actor: str = "", reason: str = "",
-           count: int | None = None) -> dict[str, dict[str, Any]]:
+def fields(
+    *,
+    op: str = "",
+    session: int | None = None,
+    user: str = "",
+    address: str = "",
+    member: str = "",
+    upload: int | None = None,
+    index: int | None = None,
+    epoch: int | None = None,
+    worker: int | None = None,
+    chunk: bytes = b"",
+    file: object = None,
+    request: str = "",
+    actor: str = "",
+    reason: str = "",
+    count: int | None = None,
+) -> dict[str, dict[str, Any]]:
     """Returns logging's `extra` for these fields, omitting unknown values. It keeps field names the same in all lines.
 
     - `op` is the id of the SFTP operation.
@@ -34,10 +48,23 @@ def fields(*, op: str = "", session: int | None = None, user: str = "", address:
 
     Operation lines (node/runtime/oplog.py) have additional fields.
     """
-    given = {"op": op, "session": session, "user": clipped(user, MAX_USER_CHARS), "address": address,
-             "member": member, "upload": upload, "index": index, "epoch": epoch, "worker": worker,
-             "chunk": chunk.hex()[:CHUNK_CHARS], "file": file, "request": request, "actor": actor, "reason": reason,
-             "count": count}
+    given = {
+        "op": op,
+        "session": session,
+        "user": clipped(user, MAX_USER_CHARS),
+        "address": address,
+        "member": member,
+        "upload": upload,
+        "index": index,
+        "epoch": epoch,
+        "worker": worker,
+        "chunk": chunk.hex()[:CHUNK_CHARS],
+        "file": file,
+        "request": request,
+        "actor": actor,
+        "reason": reason,
+        "count": count,
+    }
     return {"fields": {name: value for name, value in given.items() if value is not None and value != ""}}
 
 
@@ -52,8 +79,7 @@ def log_what_nobody_catches() -> None:
         if issubclass(kind, KeyboardInterrupt):
             sys.__excepthook__(kind, error, trace)
         else:
-            log.critical("uncaught %s: this is a bug, please report it", kind.__name__,
-                         exc_info=(kind, error, trace))
+            log.critical("uncaught %s: this is a bug, please report it", kind.__name__, exc_info=(kind, error, trace))
 
     def lost(found: sys.UnraisableHookArgs) -> None:
         error = found.exc_value or found.exc_type()
@@ -83,8 +109,13 @@ class LineFormatter(logging.Formatter):
         exception = _safe(self.formatException(record.exc_info)) if record.exc_info else ""
         if self._as_json:
             fields = {"time": time, "level": level, "process": self._process, "logger": record.name, "event": event}
-            return json.dumps({**fields, **({"exception": exception} if exception else {}), **{
-                key: _field(value) for key, value in more.items() if key not in fields}})
+            return json.dumps(
+                {
+                    **fields,
+                    **({"exception": exception} if exception else {}),
+                    **{key: _field(value) for key, value in more.items() if key not in fields},
+                }
+            )
         text = _pairs(more)
         return f"{time} {level} {self._process} {record.name}: {event}{text}{' | ' if exception else ''}{exception}"
 
@@ -92,8 +123,13 @@ class LineFormatter(logging.Formatter):
 def _pairs(more: dict[str, Any]) -> str:
     """Returns " key=value" for each field. Values rarely need escaping, which one check of the whole text shows."""
     text = "".join([f" {key}={value!s}" for key, value in more.items()])
-    if (text.isprintable() and text.count(" ") == text.count("=") == len(more) and '"' not in text
-            and "= " not in f"{text} " and len(text) <= MAX_EVENT_CHARS):
+    if (
+        text.isprintable()
+        and text.count(" ") == text.count("=") == len(more)
+        and '"' not in text
+        and "= " not in f"{text} "
+        and len(text) <= MAX_EVENT_CHARS
+    ):
         return text
     return "".join([f" {key}={_quoted(_field(value))}" for key, value in more.items()])
 

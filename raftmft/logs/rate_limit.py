@@ -12,8 +12,9 @@ PERIOD_S = 10.0
 class LimitedLog:
     """Logs one kind of event at a limited rate, in constant memory. The next line reports how many were suppressed."""
 
-    def __init__(self, log: logging.Logger, level: int = logging.WARNING,
-                 clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, log: logging.Logger, level: int = logging.WARNING, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._log, self._level, self._clock = log, level, clock
         self._logged_at, self._unlogged = float("-inf"), 0
 
@@ -26,7 +27,8 @@ class LimitedLog:
         more, self._unlogged = self._unlogged, 0
         self._logged_at = now
         if more:
-            self._log.log(self._level, text + " (%d more like this since the last such line)", *values, more,
-                          extra=extra)
+            self._log.log(
+                self._level, text + " (%d more like this since the last such line)", *values, more, extra=extra
+            )
         else:
             self._log.log(self._level, text, *values, extra=extra)

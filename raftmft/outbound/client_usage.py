@@ -22,7 +22,9 @@ def missing_usage(chain: str) -> str:
             with suppress(x509.ExtensionNotFound):  # without the extension, every usage is allowed
                 usages = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
                 if x509.ExtendedKeyUsageOID.CLIENT_AUTH not in usages:
-                    return (f"{'a CA of ' * bool(depth)}the client certificate lacks the usage clientAuth, which most "
-                            "servers require; get a certificate that has it, or ask the server's operator to accept "
-                            "this one")
+                    return (
+                        f"{'a CA of ' * bool(depth)}the client certificate lacks the usage clientAuth, which most "
+                        "servers require; get a certificate that has it, or ask the server's operator to accept "
+                        "this one"
+                    )
     return ""

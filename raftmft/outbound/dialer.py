@@ -88,13 +88,18 @@ def new_socket(address: str, kind: type[S]) -> S:
     return sock
 
 
-def connect(addresses: Sequence[str], port: int,
-            finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock, *,
-            limits_s: tuple[float, float] = LIMITS_S) -> socket.socket:
+def connect(
+    addresses: Sequence[str],
+    port: int,
+    finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock,
+    *,
+    limits_s: tuple[float, float] = LIMITS_S,
+) -> socket.socket:
     """Connects to the first address that answers. Raises the OSError of the last one.
 
     `finish` gets the connection and its address, and may add TLS. If it raises OSError, the next address is tried.
     """
+
     def attempt(address: str, limit_s: float) -> socket.socket:
         with ExitStack() as on_failure:
             sock = on_failure.enter_context(new_socket(address, socket.socket))
@@ -112,9 +117,14 @@ def connect(addresses: Sequence[str], port: int,
     return attempt(*last)
 
 
-def reach(route: Route, host: str, port: int,
-          finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock, *,
-          tunnel_limit_s: float = MAX_HANDSHAKE_S) -> socket.socket:
+def reach(
+    route: Route,
+    host: str,
+    port: int,
+    finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock,
+    *,
+    tunnel_limit_s: float = MAX_HANDSHAKE_S,
+) -> socket.socket:
     """Like `connect`, for a route. With a proxy, `finish` gets `host`, and a failure before that is a ProxyError."""
     if (proxy := parse(route.proxy)) is None:
         return connect(route.addresses, port, finish)

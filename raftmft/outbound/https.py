@@ -57,6 +57,7 @@ def bounded_reader(max_bytes: int, limit_s: float) -> Callable[..., None]:
 
     `requests` itself limits only the time of each read. `max_bytes` applies after decompression.
     """
+
     def read(response: requests.Response, **_: object) -> None:
         deadline_s, body = time.monotonic() + limit_s, bytearray()
         try:

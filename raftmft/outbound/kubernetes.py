@@ -44,8 +44,9 @@ class KubernetesApi:
         """Returns the path of a StatefulSet in the pod's namespace. Raises RaftmftError."""
         return f"/apis/apps/v1/namespaces/{self.namespace}/statefulsets/{name}"
 
-    def request(self, method: str, path: str, body: dict[str, Any] | None = None,
-                content_type: str = "application/json") -> dict[str, Any] | None:
+    def request(
+        self, method: str, path: str, body: dict[str, Any] | None = None, content_type: str = "application/json"
+    ) -> dict[str, Any] | None:
         """Returns the response, or None if the resource does not exist.
 
         Raises AccessDenied, Conflict or RaftmftError. The message is only the cause, such as "HTTP 403".
@@ -57,9 +58,13 @@ class KubernetesApi:
             with https.new_session() as session:
                 session.trust_env = False  # the token must not go through a proxy
                 answer = session.request(
-                    method, f"https://{self._server}{path}", data=None if body is None else json.dumps(body),
+                    method,
+                    f"https://{self._server}{path}",
+                    data=None if body is None else json.dumps(body),
                     headers={"Authorization": f"Bearer {token}", "Content-Type": content_type},
-                    verify=str(self._account / "ca.crt"), timeout=REQUEST_TIMEOUT_S)
+                    verify=str(self._account / "ca.crt"),
+                    timeout=REQUEST_TIMEOUT_S,
+                )
             if answer.status_code == 404:
                 return None
             if not answer.ok:

@@ -62,8 +62,10 @@ class Retrier:
                 delay_s = _delay_s(failures, error.retry_after_s)
                 max_attempts = MAX_ATTEMPTS if self.has_answered else MAX_FIRST_CONTACT_ATTEMPTS
                 if failures >= max_attempts or monotonic() + delay_s > deadline_s:
-                    raise self._failure(f"{self._location}: cannot {action} ({counted(failures, 'attempt')}): {error}; "
-                                        "check the server and the network, then try again") from None
+                    raise self._failure(
+                        f"{self._location}: cannot {action} ({counted(failures, 'attempt')}): {error}; "
+                        "check the server and the network, then try again"
+                    ) from None
             sleep(delay_s)
 
 
@@ -81,7 +83,7 @@ def reason_of(error: BaseException) -> str:
 def pieces(data: Buffer) -> Iterator[memoryview]:
     """Splits data into views of at most PIECE_BYTES."""
     view = memoryview(data).cast("B")
-    return (view[start:start + PIECE_BYTES] for start in range(0, len(view), PIECE_BYTES))
+    return (view[start : start + PIECE_BYTES] for start in range(0, len(view), PIECE_BYTES))
 
 
 def unpaced(size: int) -> None:

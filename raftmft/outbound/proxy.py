@@ -31,12 +31,14 @@ _DENIED = "it denies access to {}; allow that host and port in the proxy's confi
 _NEEDS_LOGIN = "it requires authentication; give its user name and password"
 _WRONG_LOGIN = "it rejected the user name or password; check them"
 _SOCKS_CAUSES = {
-    1: "it failed to resolve or reach {}; check the host name and the proxy's log", 2: _DENIED,
+    1: "it failed to resolve or reach {}; check the host name and the proxy's log",
+    2: _DENIED,
     3: "it has no route to {}; check the proxy's network",
     4: "it cannot resolve or reach {}; check the host name and the proxy's log",
     5: "{} refuses the connection; check the port, and that the server is running",
     6: "{} does not answer; check that firewalls admit the proxy's address",
-    8: "it does not support the kind of address of {}; give another one"}
+    8: "it does not support the kind of address of {}; give another one",
+}
 
 
 class ProxyError(OSError):
@@ -98,10 +100,13 @@ class Proxy:
         """Returns the error for a handshake that timed out, was cut off, or was answered in another protocol."""
         kind = "a SOCKS5" if self.is_socks else "an HTTP"
         if is_silent:
-            return ProxyError(f"{self} did not open a tunnel to {target} in time; check that it can reach that "
-                              f"address, and that it is {kind} proxy")
-        return ProxyError(f"{self} sent no valid reply to the request for {target}; check that it is {kind} proxy, and "
-                          "its log")
+            return ProxyError(
+                f"{self} did not open a tunnel to {target} in time; check that it can reach that "
+                f"address, and that it is {kind} proxy"
+            )
+        return ProxyError(
+            f"{self} sent no valid reply to the request for {target}; check that it is {kind} proxy, and its log"
+        )
 
     def _connect(self, target: str) -> Handshake:
         sent = {"host": target, "user-agent": "raftmft", **self.headers}
@@ -154,16 +159,24 @@ def parse(text: str) -> Proxy | None:
     with suppress(ConfigError, UnicodeError):
         if match := _URL.fullmatch(text.strip()):
             user, _, password = (match["credentials"] or "").partition(":")
-            return Proxy(*address_of(match["address"]), match["scheme"].lower() != "http", unquote_to_bytes(user),
-                         unquote_to_bytes(password))
-    raise ValueError("proxy must be http://HOST:PORT or socks5://HOST:PORT, also for a destination that uses TLS; a "
-                     "login precedes the host")
+            return Proxy(
+                *address_of(match["address"]),
+                match["scheme"].lower() != "http",
+                unquote_to_bytes(user),
+                unquote_to_bytes(password),
+            )
+    raise ValueError(
+        "proxy must be http://HOST:PORT or socks5://HOST:PORT, also for a destination that uses TLS; a "
+        "login precedes the host"
+    )
 
 
 def _counted(value: bytes) -> bytes:
     if len(value) > MAX_SOCKS_FIELD_BYTES:
-        raise ProxyError(f"a SOCKS5 proxy accepts a user name and a password of at most {MAX_SOCKS_FIELD_BYTES} bytes; "
-                         "check them", is_lasting=True)
+        raise ProxyError(
+            f"a SOCKS5 proxy accepts a user name and a password of at most {MAX_SOCKS_FIELD_BYTES} bytes; check them",
+            is_lasting=True,
+        )
     return bytes([len(value)]) + value
 
 
@@ -182,5 +195,6 @@ def read_password(path: str) -> bytes:
             return line_of(text_of_bytes(file.read(MAX_PASSWORD_FILE_BYTES))).encode()
     except (OSError, ValueError) as error:
         cause = error.strerror if isinstance(error, OSError) else "it is not one line of text"
-        raise ProxyError(f"cannot read the proxy's password from {path} ({cause}); check the file and its owner"
-                         ) from None
+        raise ProxyError(
+            f"cannot read the proxy's password from {path} ({cause}); check the file and its owner"
+        ) from None

@@ -132,6 +132,7 @@ def reason_of(error: Exception) -> str:
 
 def serve(node: Link, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     """Delivers the node's orders until one fails or the node has no more, and closes the session."""
+
     async def deliver_all() -> None:
         async with session:
             while message := await asyncio.to_thread(node.receive):
@@ -158,15 +159,21 @@ def conflict(target: bytes, *, is_unreadable: bool = False) -> PushError:
 
 def unconfirmed(target: bytes) -> PushError:
     """Returns the error for a file that the partner may have collected, so that sending it again needs a decision."""
-    return PushError(f"{shown(target)} was sent completely but not confirmed, and has disappeared; ask the partner "
-                     "whether it arrived before you retry the event", final=True)
+    return PushError(
+        f"{shown(target)} was sent completely but not confirmed, and has disappeared; ask the partner "
+        "whether it arrived before you retry the event",
+        final=True,
+    )
 
 
 def vanished(backup: str) -> PushError:
     """Like `unconfirmed`, for a temporary file. `backup` is the name that the replaced file has now, or ""."""
     old_file = f" (the old file is {backup})" if backup else ""
-    return PushError(f"the temporary file has disappeared{old_file}; ask the partner whether it arrived before you "
-                     "retry the event, and set temporary=no if the partner collects files immediately", final=True)
+    return PushError(
+        f"the temporary file has disappeared{old_file}; ask the partner whether it arrived before you "
+        "retry the event, and set temporary=no if the partner collects files immediately",
+        final=True,
+    )
 
 
 async def _ask(node: Link, *request: str) -> bytes:

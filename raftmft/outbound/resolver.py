@@ -76,8 +76,9 @@ class _Pool:
 class Resolver:
     """The lookups of one process. Any thread may use it, and only `addresses_in_time` blocks."""
 
-    def __init__(self, query: Callable[[str], list[str] | None] = dialer.query,
-                 clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, query: Callable[[str], list[str] | None] = dialer.query, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._query, self._clock = query, clock
         self._lock = threading.Lock()
         self._pending: dict[tuple[str, bool], Lookup] = {}
@@ -196,8 +197,10 @@ class Resolver:
         if found and len(self._answered_domains) < MAX_NAMES:
             self._answered_domains.add(_domain_of(host))
         period = int(now_s // RECENT_S)
-        self._slowest_s = {period - 1: self._slowest_s.get(period - 1, 0.0),
-                           period: max(self._slowest_s.get(period, 0.0), took_s)}
+        self._slowest_s = {
+            period - 1: self._slowest_s.get(period - 1, 0.0),
+            period: max(self._slowest_s.get(period, 0.0), took_s),
+        }
 
     def _note_unanswered(self, host: str) -> None:
         self._answered_domains.discard(_domain_of(host))

@@ -35,7 +35,7 @@ class TimedSocket(io.RawIOBase):
         """Sends all of the data."""
         view = memoryview(data)
         while view:
-            view = view[self._timed(self.socket.send, view):]
+            view = view[self._timed(self.socket.send, view) :]
 
     def readinto(self, buffer: Any) -> int:
         """Receives at least one byte, or returns 0 at the end."""

@@ -22,15 +22,21 @@ NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 """The reasons of an SSLError if the server answers a handshake in another protocol."""
 _IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)  # OpenSSL 3 and later
 _LEGACY_SERVER_CONNECT = getattr(ssl, "OP_LEGACY_SERVER_CONNECT", 0x4)  # named since Python 3.12
-_LEGACY_CIPHERS = ("ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM:ECDHE+AES:DHE+AES:AESGCM:AES:HIGH:3DES:"
-                   "!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0")
+_LEGACY_CIPHERS = (
+    "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM:ECDHE+AES:DHE+AES:AESGCM:AES:HIGH:3DES:!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0"
+)
 _CERTIFICATE = re.compile(
-    r"^[ \t]*-----BEGIN (?:X509 )?CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END (?:X509 )?CERTIFICATE-----", re.MULTILINE)
+    r"^[ \t]*-----BEGIN (?:X509 )?CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END (?:X509 )?CERTIFICATE-----", re.MULTILINE
+)
 _NO_CERTIFICATE = "no valid PEM certificate was found"
 
 
-def client_context(ca: str | None = None, *, minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,
-                   require_close_notify: bool = False) -> ssl.SSLContext:
+def client_context(
+    ca: str | None = None,
+    *,
+    minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,
+    require_close_notify: bool = False,
+) -> ssl.SSLContext:
     """Returns a new context that trusts only the certificates in the PEM text `ca`, or the system's CAs if it is None.
 
     Loading the system's CAs blocks for tens of milliseconds. Raises ValueError if `ca` has no valid certificate.
@@ -46,8 +52,9 @@ def client_context(ca: str | None = None, *, minimum_version: ssl.TLSVersion = s
 def system_context() -> ssl.SSLContext:
     """Returns a context that trusts the system's CAs. It is shared until they change, and must not be modified."""
     paths = ssl.get_default_verify_paths()
-    versions = [(path, (found := os.stat(path)).st_ino, found.st_ctime_ns)
-                for path in (paths.cafile, paths.capath) if path]
+    versions = [
+        (path, (found := os.stat(path)).st_ino, found.st_ctime_ns) for path in (paths.cafile, paths.capath) if path
+    ]
     return _system_context(*versions)
 
 
@@ -60,8 +67,9 @@ def _system_context(*versions: object) -> ssl.SSLContext:
     return client_context()
 
 
-def untrusting_context(*, minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,
-                       require_close_notify: bool = False) -> ssl.SSLContext:
+def untrusting_context(
+    *, minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2, require_close_notify: bool = False
+) -> ssl.SSLContext:
     """Returns a new context that refuses every server until the caller adds CAs to it."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_REQUIRED

@@ -120,8 +120,9 @@ class Authenticator(Protocol):
     async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
         """Commits a login. If the call is cancelled, the session is ended as soon as it exists."""
 
-    async def log_in_by_password(self, client: Client, user: str, password: str,
-                                 new_password: str | None = None) -> UserSession:
+    async def log_in_by_password(
+        self, client: Client, user: str, password: str, new_password: str | None = None
+    ) -> UserSession:
         """Checks a password and then works like `log_in`."""
 
     async def log_in_by_ftp(self, client: Client, user: str, password: str, transport: FtpTransport) -> UserSession:

@@ -67,8 +67,19 @@ class Policy(NamedTuple):
 class _Side:
     """A socket, and the state of the direction that reads from it. `pending` bytes of that are in `pipe`."""
 
-    __slots__ = ("events", "fd", "has_hung_up", "is_broken", "moved", "other", "pending", "pipe", "pump", "socket",
-                 "state")
+    __slots__ = (
+        "events",
+        "fd",
+        "has_hung_up",
+        "is_broken",
+        "moved",
+        "other",
+        "pending",
+        "pipe",
+        "pump",
+        "socket",
+        "state",
+    )
     other: _Side
 
     def __init__(self, pump: Pump, sock: socket.socket) -> None:
@@ -144,9 +155,18 @@ class Pump:
     connection of `after` is passed on before anything that it sends on this one later.
     """
 
-    def __init__(self, pumps: Pumps, client: socket.socket, target: socket.socket, policy: Policy, *,
-                 choices: Mapping[bytes, Policy] | None = None, after: Pump | None = None,
-                 repeats_choice: bool = False, target_reset_s: float = TARGET_RESET_S) -> None:
+    def __init__(
+        self,
+        pumps: Pumps,
+        client: socket.socket,
+        target: socket.socket,
+        policy: Policy,
+        *,
+        choices: Mapping[bytes, Policy] | None = None,
+        after: Pump | None = None,
+        repeats_choice: bool = False,
+        target_reset_s: float = TARGET_RESET_S,
+    ) -> None:
         self._pumps, self._policy, self._choices, self._after = pumps, policy, choices, after
         self.target_reset_s = target_reset_s
         self._choice_flags = socket.MSG_PEEK if repeats_choice else 0

@@ -35,8 +35,14 @@ YIELD_EVERY_BYTES = 1 << 20
 ACKNOWLEDGED_POLL_S, SLOWEST_POLL_S = 0.05, 1.0
 """A long wait polls less often, so that many stalled clients cost little CPU time."""
 MAX_HELLO_BYTES = 128 << 10
-NOTHING_IN_COMMON = ("NO_SHARED_CIPHER", "NO_SUITABLE_SIGNATURE_ALGORITHM", "NO_SHARED_SIGNATURE_ALGORITHMS",
-                     "NO_SUITABLE_KEY_SHARE", "NO_SHARED_GROUPS", "WRONG_SIGNATURE_TYPE")
+NOTHING_IN_COMMON = (
+    "NO_SHARED_CIPHER",
+    "NO_SUITABLE_SIGNATURE_ALGORITHM",
+    "NO_SHARED_SIGNATURE_ALGORITHMS",
+    "NO_SUITABLE_KEY_SHARE",
+    "NO_SHARED_GROUPS",
+    "WRONG_SIGNATURE_TYPE",
+)
 TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
 _HELLO_RETRY = hashlib.sha256(b"HelloRetryRequest").digest()
 """Marks the TLS 1.3 answer that asks for another hello, and so does not show yet whether a session is resumed."""
@@ -77,8 +83,13 @@ class TlsStream(asyncio.BufferedProtocol):
     arrived before the client reset the connection can still be read, and `has_bare_fin` works.
     """
 
-    def __init__(self, context: ssl.SSLContext | None, *, max_unsent_bytes: int = MAX_UNSENT_BYTES,
-                 reads_after_reset: bool = False) -> None:
+    def __init__(
+        self,
+        context: ssl.SSLContext | None,
+        *,
+        max_unsent_bytes: int = MAX_UNSENT_BYTES,
+        reads_after_reset: bool = False,
+    ) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
         self._max_unsent_bytes, self._reads_after_reset = max_unsent_bytes, reads_after_reset
@@ -189,10 +200,15 @@ class TlsStream(asyncio.BufferedProtocol):
         self._wake()
 
     # --- receiving -----------------------------------------------------------------------------------------------
-    async def handshake(self, deadline: float, *, defers_tickets: bool = False,
-                        on_mismatch: Callable[[], Awaitable[ssl.SSLContext]] | None = None,
-                        on_new_session: Callable[[], ssl.SSLContext] | None = None,
-                        on_acme: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None) -> None:
+    async def handshake(
+        self,
+        deadline: float,
+        *,
+        defers_tickets: bool = False,
+        on_mismatch: Callable[[], Awaitable[ssl.SSLContext]] | None = None,
+        on_new_session: Callable[[], ssl.SSLContext] | None = None,
+        on_acme: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None,
+    ) -> None:
         """Performs the TLS handshake. Raises ConnectionLost.
 
         With `defers_tickets`, TLS 1.3 tickets are sent only with the next output. A client that uploads never reads. If
@@ -313,7 +329,7 @@ class TlsStream(asyncio.BufferedProtocol):
             raise ConnectionLost("the connection was closed")
         if self._tls is None:
             data = self._incoming.read(len(buffer))
-            buffer[:len(data)] = data
+            buffer[: len(data)] = data
             return len(data)
         read, incoming, size, wanted = self._tls.read, self._incoming, 0, len(buffer)
         try:

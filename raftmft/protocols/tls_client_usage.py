@@ -22,13 +22,15 @@ _UNTRUSTED = (18, 19, 20, 21)
 _VERIFY_PEER = _PURPOSE_CLIENT = 1
 _INT, _POINTER = ctypes.c_int, ctypes.c_void_p
 _CALLBACK = ctypes.CFUNCTYPE(_INT, _INT, _POINTER)
-_SIGNATURES = {"SSL_CTX_set_verify": (None, (_POINTER, _INT, _CALLBACK)),
-               "SSL_get_verify_result": (ctypes.c_long, (_POINTER,)),
-               "X509_STORE_CTX_get_error": (_INT, (_POINTER,)),
-               "X509_STORE_CTX_get0_chain": (_POINTER, (_POINTER,)),
-               "X509_check_purpose": (_INT, (_POINTER, _INT, _INT)),
-               "OPENSSL_sk_num": (_INT, (_POINTER,)),
-               "OPENSSL_sk_value": (_POINTER, (_POINTER, _INT))}
+_SIGNATURES = {
+    "SSL_CTX_set_verify": (None, (_POINTER, _INT, _CALLBACK)),
+    "SSL_get_verify_result": (ctypes.c_long, (_POINTER,)),
+    "X509_STORE_CTX_get_error": (_INT, (_POINTER,)),
+    "X509_STORE_CTX_get0_chain": (_POINTER, (_POINTER,)),
+    "X509_check_purpose": (_INT, (_POINTER, _INT, _INT)),
+    "OPENSSL_sk_num": (_INT, (_POINTER,)),
+    "OPENSSL_sk_value": (_POINTER, (_POINTER, _INT)),
+}
 
 
 def is_available() -> bool:
@@ -80,5 +82,7 @@ def _is_tolerated(library: ctypes.PyDLL, store: int) -> bool:
     if error not in _UNTRUSTED:
         return error == INVALID_PURPOSE
     chain = library.X509_STORE_CTX_get0_chain(store)
-    return any(library.X509_check_purpose(library.OPENSSL_sk_value(chain, depth), _PURPOSE_CLIENT, depth > 0) == 0
-               for depth in range(library.OPENSSL_sk_num(chain)))
+    return any(
+        library.X509_check_purpose(library.OPENSSL_sk_value(chain, depth), _PURPOSE_CLIENT, depth > 0) == 0
+        for depth in range(library.OPENSSL_sk_num(chain))
+    )

@@ -30,8 +30,13 @@ class Offer:
 class Offers:
     """`fetch_rsa` returns the RSA certificate, or b"" if there is none, or raises RaftmftError."""
 
-    def __init__(self, certificate: bytes, fetch_rsa: Callable[[], Awaitable[bytes]] | None = None, *,
-                 allows_old_ciphers: bool = False) -> None:
+    def __init__(
+        self,
+        certificate: bytes,
+        fetch_rsa: Callable[[], Awaitable[bytes]] | None = None,
+        *,
+        allows_old_ciphers: bool = False,
+    ) -> None:
         self.usual = Offer((certificate,))
         self.widest = Offer((certificate,), COMPAT_CIPHERS if allows_old_ciphers else MODERN_CIPHERS)
         """It lacks the RSA certificate until `widen` has succeeded."""

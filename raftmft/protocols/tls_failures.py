@@ -28,9 +28,11 @@ _ALL_CIPHERS = "ALL:@SECLEVEL=0"
 
 _TRUST = "it must trust the issuer (see raftmft https show), and dial a name that the certificate contains"
 _OLD_VERSION = "old_version", "the client supports neither TLS 1.2 nor TLS 1.3; enable one in the client, or update it"
-_USE_TLS = {HTTPS: "it must use an address that begins with https://",
-            CONTROL: "for explicit TLS, it must dial ftp_port, and begin the handshake after AUTH TLS",
-            DATA: "it must encrypt its data connections too"}
+_USE_TLS = {
+    HTTPS: "it must use an address that begins with https://",
+    CONTROL: "for explicit TLS, it must dial ftp_port, and begin the handshake after AUTH TLS",
+    DATA: "it must encrypt its data connections too",
+}
 _VERSION_ERRORS = ("UNSUPPORTED_PROTOCOL", "VERSION_TOO_LOW", "UNKNOWN_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
 
 _logs: defaultdict[tuple[str, str], LimitedLog] = defaultdict(lambda: LimitedLog(logging.getLogger(__name__)))
@@ -39,8 +41,13 @@ _logs: defaultdict[tuple[str, str], LimitedLog] = defaultdict(lambda: LimitedLog
 def log_failure(kind: str, address: str, reason: str, text: str, user: str = "") -> None:
     """Logs at a limited rate. `kind` is HTTPS, CONTROL or DATA, and `reason` is a constant that names the cause."""
     about = fields(address=address, reason=reason, user=user)
-    _logs[kind, reason].say("the TLS handshake of an %s connection from %s failed: %s", kind,
-                            f"{address} (user {user})" if user else address, text, extra=about)
+    _logs[kind, reason].say(
+        "the TLS handshake of an %s connection from %s failed: %s",
+        kind,
+        f"{address} (user {user})" if user else address,
+        text,
+        extra=about,
+    )
 
 
 def log_handshake(kind: str, address: str, stream: TlsStream, error: ConnectionLost, offer: Offer) -> None:
@@ -71,14 +78,20 @@ def _explain(error: HandshakeFailed, offer: Offer) -> tuple[str, str]:
     if reason in NOTHING_IN_COMMON:
         suites, known = _suites_in(error.hello), _suites_of(_ALL_CIPHERS)
         names = ",".join(known[suite][0] if suite in known else f"0x{suite:04x}" for suite in suites)
-        return "no_common_cipher", (f"the client has no cipher, curve or signature algorithm in common with this "
-                                    f"server; {_remedy(suites, offer)}. It offers {clipped(names, MAX_CHARS)}")
+        return "no_common_cipher", (
+            f"the client has no cipher, curve or signature algorithm in common with this "
+            f"server; {_remedy(suites, offer)}. It offers {clipped(names, MAX_CHARS)}"
+        )
     if error.lacks_client_usage:
-        return "client_certificate", ("the client's certificate or its issuer lacks the clientAuth usage, and this "
-                                      "node cannot make exceptions; replace the certificate, or see raftmft doctor")
+        return "client_certificate", (
+            "the client's certificate or its issuer lacks the clientAuth usage, and this "
+            "node cannot make exceptions; replace the certificate, or see raftmft doctor"
+        )
     if reason == "CERTIFICATE_VERIFY_FAILED":
-        return "client_certificate", (f"the client's certificate is not accepted ({error.detail}); replace it, or "
-                                      "trust its issuer with raftmft ftp client-ca add")
+        return "client_certificate", (
+            f"the client's certificate is not accepted ({error.detail}); replace it, or "
+            "trust its issuer with raftmft ftp client-ca add"
+        )
     if "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
         return "server_certificate", f"the client rejected the server's certificate ({error.detail}); {_TRUST}"
     return "other", f"OpenSSL reports '{error.detail}'; see the client's log, and check that it trusts the certificate"
@@ -91,9 +104,12 @@ def _remedy(suites: list[int], offer: Offer) -> str:
     present = set(map(_key_type, offer.certificates))
     add_rsa, allow_old = "set https_rsa_certificate", f"run: raftmft config set {TLS_CIPHERS_KEY} compat"
     if not matches(offer.ciphers, present):
-        for ciphers, keys, step in ((offer.ciphers, {"auth-rsa"}, add_rsa), (COMPAT_CIPHERS, present, allow_old),
-                                    (COMPAT_CIPHERS, {"auth-rsa"}, f"{add_rsa} and {allow_old}"),
-                                    (offer.ciphers, {"auth-ecdsa"}, "set https_certificate to an ECDSA certificate")):
+        for ciphers, keys, step in (
+            (offer.ciphers, {"auth-rsa"}, add_rsa),
+            (COMPAT_CIPHERS, present, allow_old),
+            (COMPAT_CIPHERS, {"auth-rsa"}, f"{add_rsa} and {allow_old}"),
+            (offer.ciphers, {"auth-ecdsa"}, "set https_certificate to an ECDSA certificate"),
+        ):
             if matches(ciphers, keys):
                 return f"to allow it, {step}"
     return "no cipher setting would allow it, so update the client"
@@ -114,6 +130,6 @@ def _suites_of(ciphers: str) -> dict[int, tuple[str, str]]:
 def _suites_in(hello: bytes) -> list[int]:
     """Returns the first cipher suites in the record of a ClientHello (RFC 8446, 4.1.2). It accepts any bytes."""
     rest = hello[_SESSION_ID_OFFSET:]
-    rest = rest[1 + int.from_bytes(rest[:1]):]
-    listed = rest[2:2 + min(int.from_bytes(rest[:2]), MAX_CHARS)]
-    return [int.from_bytes(listed[start:start + 2]) for start in range(0, len(listed), 2)]
+    rest = rest[1 + int.from_bytes(rest[:1]) :]
+    listed = rest[2 : 2 + min(int.from_bytes(rest[:2]), MAX_CHARS)]
+    return [int.from_bytes(listed[start : start + 2]) for start in range(0, len(listed), 2)]

@@ -24,8 +24,8 @@ class RecordBoundaries:
     def bytes_before(self, marks: Container[bytes], data: memoryview) -> int:
         """Returns how many of the next bytes precede one of `marks` in place of a record. It does not take them."""
         ahead, position = copy.copy(self), 0
-        while position < len(data) and (ahead.is_within_record or bytes(data[position:position + 1]) not in marks):
-            piece = data[position:position + (ahead._missing_bytes or 1)]
+        while position < len(data) and (ahead.is_within_record or bytes(data[position : position + 1]) not in marks):
+            piece = data[position : position + (ahead._missing_bytes or 1)]
             ahead.feed(piece)
             position += len(piece)
         return position

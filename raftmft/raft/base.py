@@ -45,8 +45,17 @@ class BaseEngine(SyncObj):
     _SyncObj__raftLeader: Peer | None
     _SyncObj__lastResponseTime: dict[str, float]
 
-    def __init__(self, member: str, founders: list[str], journal: Journal, timing: Timing, rng: Random, *,
-                 on_append: Callable[[], None], on_uncertain: Callable[[int | None], None]) -> None:
+    def __init__(
+        self,
+        member: str,
+        founders: list[str],
+        journal: Journal,
+        timing: Timing,
+        rng: Random,
+        *,
+        on_append: Callable[[], None],
+        on_uncertain: Callable[[int | None], None],
+    ) -> None:
         # These must be set before SyncObj.__init__, which calls overridden methods and reads every attribute.
         self.member, self.journal, self.timing = member, journal, timing
         self.progress: dict[str, Progress] = {}
@@ -74,11 +83,20 @@ class BaseEngine(SyncObj):
         self.vote_s = self._grace_s = 0.0
         self._commit_before_tick = 0
         conf = SyncObjConf(
-            autoTick=False, autoTickPeriod=timing.tick_s, appendEntriesUseBatch=True, commandsWaitLeader=False,
-            appendEntriesPeriod=timing.heartbeat_s, raftMinTimeout=timing.election_min_s,
-            raftMaxTimeout=timing.election_max_s, leaderFallbackTimeout=timing.step_down_s,
-            connectionTimeout=max(3.0, timing.election_max_s), dynamicMembershipChange=False, useFork=False,
-            appendEntriesBatchSizeBytes=MAX_BATCH_BYTES, journalFile=journal, fullDumpFile=None,
+            autoTick=False,
+            autoTickPeriod=timing.tick_s,
+            appendEntriesUseBatch=True,
+            commandsWaitLeader=False,
+            appendEntriesPeriod=timing.heartbeat_s,
+            raftMinTimeout=timing.election_min_s,
+            raftMaxTimeout=timing.election_max_s,
+            leaderFallbackTimeout=timing.step_down_s,
+            connectionTimeout=max(3.0, timing.election_max_s),
+            dynamicMembershipChange=False,
+            useFork=False,
+            appendEntriesBatchSizeBytes=MAX_BATCH_BYTES,
+            journalFile=journal,
+            fullDumpFile=None,
         )
         base = Configuration(tuple(sorted(founders)))
         self._configurations = [(0, base), *_configurations_in(journal)]
@@ -105,8 +123,11 @@ class BaseEngine(SyncObj):
     def is_settled(self) -> bool:
         """Whether this leader may change the configuration: the last change and an entry of its term are committed."""
         commit = self.commit_index()
-        return (self.state() == LEADER and self._configurations[-1][0] <= commit
-                and self.journal.term_at(commit) == self.term())
+        return (
+            self.state() == LEADER
+            and self._configurations[-1][0] <= commit
+            and self.journal.term_at(commit) == self.term()
+        )
 
     def step_towards(self, listed: Collection[str], ready: Collection[str], surplus: Collection[str]) -> bool:
         """Appends the next configuration toward `listed`, if one is needed and allowed. Returns whether it did."""
@@ -180,8 +201,9 @@ class BaseEngine(SyncObj):
             return
         self._find_demoted()
         now, wanted = patches.monotonic(), sorted([*(node.id for node in others), *self.configuration.learners])
-        self.progress = {member: self.progress.get(member) or Progress(self.journal.last_index + 1)
-                         for member in wanted}
+        self.progress = {
+            member: self.progress.get(member) or Progress(self.journal.last_index + 1) for member in wanted
+        }
         answered_at = self._SyncObj__lastResponseTime
         self._SyncObj__lastResponseTime = {member: answered_at.get(member, now) for member in wanted}
         # pysyncobj's commit rule sees no acknowledgments, because replication.py decides what is committed.
@@ -195,8 +217,9 @@ class BaseEngine(SyncObj):
     def leader(self) -> str | None:
         """Returns the id of the leader, which may be this member, or None if no leader was heard from recently."""
         node = self._SyncObj__raftLeader
-        if node is None or (node != self.member
-                            and patches.monotonic() - self.heard_leader_at >= self.timing.election_max_s):
+        if node is None or (
+            node != self.member and patches.monotonic() - self.heard_leader_at >= self.timing.election_max_s
+        ):
             return None
         return node.id
 

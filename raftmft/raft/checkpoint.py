@@ -191,8 +191,11 @@ class Checkpoint:
             if size_bytes > self.size_bytes:
                 os.posix_fallocate(copy, self.size_bytes, size_bytes - self.size_bytes)
             if not after._write_redo(live, copy):
-                logger.warning("%s has no space for a redo file, so it depends on the state file while it is updated; "
-                               "free some space on this disk", self.folder)
+                logger.warning(
+                    "%s has no space for a redo file, so it depends on the state file while it is updated; "
+                    "free some space on this disk",
+                    self.folder,
+                )
             record = content_of(self.folder / "record")
             try:
                 after._write_record(new_sums)
@@ -220,9 +223,16 @@ class Checkpoint:
             before = self.sums if os.fstat(copy).st_size == self.size_bytes else b""
             self._hash(live)
             self._remove("record", "sums")
-            self.transfer(live, copy, (
-                block for block in self.blocks if block in self.unfinished
-                or not before.startswith(self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES], block * SUM_BYTES)))
+            self.transfer(
+                live,
+                copy,
+                (
+                    block
+                    for block in self.blocks
+                    if block in self.unfinished
+                    or not before.startswith(self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES], block * SUM_BYTES)
+                ),
+            )
         self.seal(index_of(str(state)))
 
     def unseal(self) -> None:
@@ -258,8 +268,9 @@ class Checkpoint:
             self._remove("record", "sums")
             shutil.rmtree(self.folder)
 
-    def transfer(self, source: int, target: int, blocks: Iterable[int],
-                 between: Callable[[], object] = lambda: None) -> None:
+    def transfer(
+        self, source: int, target: int, blocks: Iterable[int], between: Callable[[], object] = lambda: None
+    ) -> None:
         """Copies blocks, and leaves `target` synced and with the checkpoint's size. Calls `between` for each block."""
         unsynced_bytes = 0
         for block in blocks:
@@ -317,8 +328,10 @@ class Checkpoint:
                 end = synced_end = len(_HEAD)
                 for block in sorted(self.unfinished):
                     new = self.read(live, block)
-                    parts = b"".join(_REDO_PART.pack(block, at, new[at : at + WRITE_BYTES])
-                                     for at in _differing_parts(self.read(copy, block), new))
+                    parts = b"".join(
+                        _REDO_PART.pack(block, at, new[at : at + WRITE_BYTES])
+                        for at in _differing_parts(self.read(copy, block), new)
+                    )
                     write_at(redo, end, parts)
                     end += len(parts)
                     if end - synced_end >= SYNC_BYTES:
@@ -444,6 +457,8 @@ def _read_checked(path: Path) -> bytes | None:
     if not head.startswith(MAGIC) or crc != struct.pack("<I", zlib.crc32(head + body)):
         return None
     if head != _HEAD:
-        raise CorruptFile(f"{path} has checkpoint format {int.from_bytes(head[len(MAGIC) :], 'little')}, but this "
-                          f"version supports only format {VERSION}; run the release that wrote it")
+        raise CorruptFile(
+            f"{path} has checkpoint format {int.from_bytes(head[len(MAGIC) :], 'little')}, but this "
+            f"version supports only format {VERSION}; run the release that wrote it"
+        )
     return body

@@ -83,9 +83,16 @@ class Checkpointer:
     checkpoint is saved or installed, because the entries before a checkpoint are never applied again.
     """
 
-    def __init__(self, driver: RaftDriver, machine: StoredMachine, path: Path, checkpoint: Checkpoint,
-                 sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint, *,
-                 look_every_s: float = LOOK_EVERY_S) -> None:
+    def __init__(
+        self,
+        driver: RaftDriver,
+        machine: StoredMachine,
+        path: Path,
+        checkpoint: Checkpoint,
+        sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+        *,
+        look_every_s: float = LOOK_EVERY_S,
+    ) -> None:
         self.machine, self.path = machine, path
         self.look_every_s = look_every_s
         self._driver, self._sync_effects = driver, sync_effects
@@ -194,6 +201,7 @@ class Checkpointer:
 
         If this is cancelled, the next start chooses the checkpoint that the journal continues.
         """
+
         def load() -> None:
             self.machine.load(str(copy))
             self._file = self._track(incoming)

@@ -27,8 +27,11 @@ class Clocks:
 
     def stamp_ms(self, voters: Collection[str], me: str, now_s: float) -> int | None:
         """Returns the median of the voters' clocks, or None unless a majority of them is known."""
-        fresh = [1000 * now_s + ahead for member, (at, ahead) in self._heard.items()
-                 if member in voters and now_s - at <= HEARD_WITHIN_S]
+        fresh = [
+            1000 * now_s + ahead
+            for member, (at, ahead) in self._heard.items()
+            if member in voters and now_s - at <= HEARD_WITHIN_S
+        ]
         if me in voters:
             fresh.append(self._wall_ms())
         if 2 * len(fresh) <= len(voters):

@@ -75,8 +75,9 @@ class Compaction:
     Raises PromisesLost if the journal begins after the last entry that the machine has applied.
     """
 
-    def __init__(self, engine: Engine, journal: Journal, machine: StateMachine,
-                 snapshots: Sequence[SnapshotPoint]) -> None:
+    def __init__(
+        self, engine: Engine, journal: Journal, machine: StateMachine, snapshots: Sequence[SnapshotPoint]
+    ) -> None:
         if machine.applied < journal.base_index:
             raise PromisesLost(
                 f"{journal.path} begins after entry {journal.base_index}, but the state is only at entry "

@@ -47,8 +47,9 @@ class Configuration:
 
     def without(self, member: str) -> Configuration:
         """Returns a copy without `member`."""
-        return Configuration(tuple(m for m in self.voters if m != member),
-                             tuple(m for m in self.learners if m != member))
+        return Configuration(
+            tuple(m for m in self.voters if m != member), tuple(m for m in self.learners if m != member)
+        )
 
 
 def decode(command: bytes) -> Configuration:
@@ -57,8 +58,12 @@ def decode(command: bytes) -> Configuration:
     if type(value) is not list or len(value) != 3 or value[0] != FORMAT:
         raise FrameError("a configuration of an unknown format")
     for ids in value[1:]:
-        if type(ids) is not list or len(ids) > MAX_MEMBERS or not all(
-                type(member) is str and 0 < len(member) <= MAX_ID_CHARS for member in ids) or ids != sorted(set(ids)):
+        if (
+            type(ids) is not list
+            or len(ids) > MAX_MEMBERS
+            or not all(type(member) is str and 0 < len(member) <= MAX_ID_CHARS for member in ids)
+            or ids != sorted(set(ids))
+        ):
             raise FrameError("a configuration with malformed member ids")
     voters, learners = tuple(value[1]), tuple(value[2])
     if not voters or set(voters) & set(learners):
@@ -66,8 +71,9 @@ def decode(command: bytes) -> Configuration:
     return Configuration(voters, learners)
 
 
-def next_step(present: Configuration, leader: str, listed: Collection[str], ready: Collection[str],
-              surplus: Collection[str] = ()) -> Configuration | None:
+def next_step(
+    present: Configuration, leader: str, listed: Collection[str], ready: Collection[str], surplus: Collection[str] = ()
+) -> Configuration | None:
     """Returns the next configuration, or None if no change is needed. The goal is that exactly those in `listed` are
     members, that those in `ready` vote, and that those in `surplus` do not.
 

@@ -171,8 +171,11 @@ class OsDisk:
     def names(self, prefix: str) -> list[str]:
         """Returns the paths of the completely created files that begin with `prefix`."""
         folder, start = os.path.split(prefix)
-        return sorted(os.path.join(folder, name) for name in os.listdir(folder or ".")
-                      if name.startswith(start) and not name.endswith(NEW))
+        return sorted(
+            os.path.join(folder, name)
+            for name in os.listdir(folder or ".")
+            if name.startswith(start) and not name.endswith(NEW)
+        )
 
     def remove(self, path: str) -> None:
         """Unlinks the file."""

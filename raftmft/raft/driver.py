@@ -61,9 +61,13 @@ class RaftDriver:
     one whose callbacks call this driver.
     """
 
-    def __init__(self, replica: Replica, send: Callable[[str, bytes], bool],
-                 together: Callable[[], AbstractContextManager[object]] = nullcontext,
-                 poller: Poller | None = None) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        send: Callable[[str, bytes], bool],
+        together: Callable[[], AbstractContextManager[object]] = nullcontext,
+        poller: Poller | None = None,
+    ) -> None:
         self._replica, self._send, self._together = replica, send, together
         self._poller = poller or Poller()
         self._wake, self._timed_wake = trio.Event(), trio.Event()
@@ -216,8 +220,9 @@ class RaftDriver:
         self._replica.want_members(listed, ready, surplus)
         self._wake.set()
 
-    def submit(self, envelope: Envelope, timeout_s: float,
-               done: Callable[[Outcome | RaftmftError], None]) -> Proposal | None:
+    def submit(
+        self, envelope: Envelope, timeout_s: float, done: Callable[[Outcome | RaftmftError], None]
+    ) -> Proposal | None:
         """Proposes the command, and calls `done` exactly once, possibly before returning. Never raises.
 
         `done` receives the outcome once the command is durable on a majority and applied locally. It receives
@@ -231,8 +236,12 @@ class RaftDriver:
             assert len(payload) <= MAX_PAYLOAD_BYTES, "encode_envelope keeps a lower limit"
             if self._stopped or self._fatal is not None:
                 raise NotApplied("this node is stopping")
-            proposal: Proposal = Proposal(payload, patches.monotonic() + timeout_s,
-                                          lambda: due.append((done, proposal.error or proposal.outcome)), envelope)
+            proposal: Proposal = Proposal(
+                payload,
+                patches.monotonic() + timeout_s,
+                lambda: due.append((done, proposal.error or proposal.outcome)),
+                envelope,
+            )
             self._replica.propose(proposal)
         except FrameError as error:
             self._refuse(done, Outcome(0, rejection=Rejection(Code.INVALID, str(error))))
@@ -271,8 +280,9 @@ class RaftDriver:
             self._wake.set()
             await trio.sleep(HAND_OVER_AGAIN_S)
 
-    def read_then(self, timeout_s: float, done: Callable[[int | RaftmftError], None], *,
-                  timed: bool = False) -> Waiter | None:
+    def read_then(
+        self, timeout_s: float, done: Callable[[int | RaftmftError], None], *, timed: bool = False
+    ) -> Waiter | None:
         """Calls `done` with an index once the local state includes everything that was acknowledged anywhere before
         this call. With `timed`, the state also has the cluster's current time. Never raises.
 
@@ -437,8 +447,11 @@ class RaftDriver:
 
     def _stop(self, error: Exception) -> None:
         if self._fatal is None:
-            logger.error("raft is stopping: %s", str(error) or type(error).__name__,
-                         exc_info=error if isinstance(error, AssertionError) else None)
+            logger.error(
+                "raft is stopping: %s",
+                str(error) or type(error).__name__,
+                exc_info=error if isinstance(error, AssertionError) else None,
+            )
             self._fatal = error
         self._wake.set()
 
@@ -446,8 +459,12 @@ class RaftDriver:
     def _serve_reads(self) -> None:
         """Starts a round for the waiting reads if the window allows it, and sends the messages that need no sync."""
         reads = self._replica.reads
-        if (self._barriers.waiting and reads.may_ask and patches.monotonic() >= self._ask_again_at
-                and (round_ := self._barriers.begin())):
+        if (
+            self._barriers.waiting
+            and reads.may_ask
+            and patches.monotonic() >= self._ask_again_at
+            and (round_ := self._barriers.begin())
+        ):
             reads.ask(partial(self._told, round_))
         if box := self._replica.hurry():
             self._release(box)

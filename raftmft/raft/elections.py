@@ -65,8 +65,11 @@ class Elections(BaseEngine):
         """Runs before pysyncobj's tick, which starts an election once the deadline has passed. Postpones that deadline
         and starts a pre-vote, unless a pre-vote was won or is not needed.
         """
-        if (self.state() == LEADER or self._SyncObj__raftElectionDeadline >= patches.monotonic()
-                or not (self.is_alone or self._SyncObj__connectedNodes)):
+        if (
+            self.state() == LEADER
+            or self._SyncObj__raftElectionDeadline >= patches.monotonic()
+            or not (self.is_alone or self._SyncObj__connectedNodes)
+        ):
             return
         if self._holds_back():
             self._SyncObj__raftElectionDeadline = patches.monotonic() + self._rng.uniform(0.5, 1) * LOOK_AGAIN_S
@@ -125,8 +128,13 @@ class Elections(BaseEngine):
 
     def _on_pre_vote_reply(self, node: Peer, message: PreVoteReply) -> None:
         round_ = self._round
-        if (not message.granted or round_ is None or round_.number != message.round or round_.term != self.term()
-                or node not in self._SyncObj__otherNodes):
+        if (
+            not message.granted
+            or round_ is None
+            or round_.number != message.round
+            or round_.term != self.term()
+            or node not in self._SyncObj__otherNodes
+        ):
             return
         round_.granted.add(node.id)
         if 2 * (1 + len(round_.granted)) > 1 + len(self._SyncObj__otherNodes):
@@ -184,8 +192,12 @@ class Elections(BaseEngine):
 
     # --- leadership transfer -----------------------------------------------------------------------------------------
     def _on_timeout_now(self, node: Peer, message: TimeoutNow) -> None:
-        if (message.term == self.term() and self._SyncObj__raftLeader == node
-                and self.member in self.configuration.voters and self.member not in self.avoided):
+        if (
+            message.term == self.term()
+            and self._SyncObj__raftLeader == node
+            and self.member in self.configuration.voters
+            and self.member not in self.avoided
+        ):
             # A delayed heartbeat may still arrive, and it must not postpone this election.
             self._SyncObj__transferInProgress = True
             self._SyncObj__raftElectionDeadline = float("-inf")
@@ -199,9 +211,15 @@ class Elections(BaseEngine):
         if self.holders and self.journal.term_at(self.commit_index()) != self.term():
             return None  # the successor would begin the wait for earlier leases again, so nothing might ever commit
         last = self.journal.last_index
-        ready = [m for m, p in self.progress.items()
-                 if p.match == last and m in self.configuration.voters and self.connected_to(m) and to in (None, m)
-                 and m not in self.avoided]
+        ready = [
+            m
+            for m, p in self.progress.items()
+            if p.match == last
+            and m in self.configuration.voters
+            and self.connected_to(m)
+            and to in (None, m)
+            and m not in self.avoided
+        ]
         if not ready:
             return None
         ready = [member for member in ready if member not in self.distant] or ready

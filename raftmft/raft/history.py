@@ -77,7 +77,7 @@ def has_gone_back(account: Account, seen: Sighting) -> bool:
     """Returns whether the member lacks something that it had when it was seen, which must be before its account."""
     runs, oldest = account.runs, account.runs[0]
     if seen.run in runs:
-        later = runs[runs.index(seen.run) + 1:]
+        later = runs[runs.index(seen.run) + 1 :]
     elif seen.run.origin == oldest.origin and seen.run.number >= oldest.number:
         return True
     else:  # the run is too old to be listed, or the member has begun a new record
@@ -118,16 +118,28 @@ class History:
         """Returns what this member says about itself in a greeting."""
         journal, commit = self._journal, self._engine.commit_index()
         indexes = sorted({journal.last_index, *range(commit, commit - COMMITTED_SAMPLES, -1)})
-        return Account(nonce, self.record.standing is not Standing.INTACT, self._engine.term(), journal.base_index,
-                       commit, journal.last_index, self._replica.machine.applied, self._read_timeline(),
-                       self.record.runs, tuple(filter(None, map(self._sample, indexes))))
+        return Account(
+            nonce,
+            self.record.standing is not Standing.INTACT,
+            self._engine.term(),
+            journal.base_index,
+            commit,
+            journal.last_index,
+            self._replica.machine.applied,
+            self._read_timeline(),
+            self.record.runs,
+            tuple(filter(None, map(self._sample, indexes))),
+        )
 
     def judge(self, account: Account, seen: Sighting | None) -> Finding:
         """Compares a peer's account with this log and state, and with a sighting from before the account was made."""
         commit = self._engine.commit_index()
         committed = min(commit, account.commit)
-        differing = [(own, sample) for sample in account.samples
-                     if (own := self._sample(sample.entry)) is not None and own != sample]
+        differing = [
+            (own, sample)
+            for sample in account.samples
+            if (own := self._sample(sample.entry)) is not None and own != sample
+        ]
         if any(own.entry <= committed for own, _ in differing):
             return Finding.FORKED
         if committed - COMMITTED_SAMPLES < max(self._journal.base_index, account.base):
@@ -156,7 +168,8 @@ class History:
         """Records a position of a member that is linked in its accepted run."""
         run, known = self.record.sightings[member]
         self.record.sightings[member] = Sighting(
-            run, Position(max(known.term, position.term), max(known.entry, position.entry)))
+            run, Position(max(known.term, position.term), max(known.entry, position.entry))
+        )
 
     def observe(self, member: str) -> None:
         """Like `advance`, with what Raft's messages have shown. A leader has every committed entry on its disk."""

@@ -63,8 +63,14 @@ class Journal(JournalIndex, PysyncobjJournal):
     `on_gap(names, base_index)` is called before the segments that precede a missing one are deleted, and may raise.
     """
 
-    def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False,
-                 on_gap: Callable[[list[str], int], None] = lambda names, base_index: None) -> None:
+    def __init__(
+        self,
+        path: str,
+        *,
+        disk: Disk | None = None,
+        was_closed: bool = False,
+        on_gap: Callable[[list[str], int], None] = lambda names, base_index: None,
+    ) -> None:
         JournalIndex.__init__(self, STRETCH_BYTES)
         self.path = path
         self.max_segment_bytes = 1 << 62
@@ -156,8 +162,9 @@ class Journal(JournalIndex, PysyncobjJournal):
                 if later is not None or name != run[-1] or was_closed:
                     what = "more segments follow" if name != run[-1] else "it was closed cleanly"
                     what = what if later is None else f"intact records follow at byte {later}"
-                    raise PromisesLost(f"{name} is damaged at byte {end}: the record there fails its checksum and "
-                                       f"{what}")
+                    raise PromisesLost(
+                        f"{name} is damaged at byte {end}: the record there fails its checksum and {what}"
+                    )
                 torn = (part, len(data) - end)
             self._trim(min(self._commit, self.last_index))
         last = self._segments[-1]
@@ -281,8 +288,9 @@ class Journal(JournalIndex, PysyncobjJournal):
     def durable_segments(self) -> list[tuple[Segment, int]]:
         """Returns the segments that are on disk, each with the number of its bytes that are durable."""
         batch = self._under_way
-        sizes = [(part, part.size - (len(batch.data) if batch and batch.segment is part else 0))
-                 for part in self._segments]
+        sizes = [
+            (part, part.size - (len(batch.data) if batch and batch.segment is part else 0)) for part in self._segments
+        ]
         return [(part, size) for part, size in sizes if size]
 
     def damaged_segments(self) -> list[Segment]:

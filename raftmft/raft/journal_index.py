@@ -110,8 +110,9 @@ class JournalIndex:
         base = [(index, configured)] if configured else []
         self.configurations = base + [pair for pair in self.configurations if pair[0] > index]
 
-    def note_batch(self, part: Segment, offset: int, end: int, dirty_from: int | None, cut_to: int | None,
-                   last_index: int) -> None:
+    def note_batch(
+        self, part: Segment, offset: int, end: int, dirty_from: int | None, cut_to: int | None, last_index: int
+    ) -> None:
         """Records where the entries of a batch are in the segment."""
         part.size = end
         if cut_to is not None:
@@ -126,13 +127,21 @@ class JournalIndex:
             stretch = stretches[-1] if stretches else None
             if dirty_from > last_index:
                 pass  # the batch only truncates
-            elif goes_on and stretch and stretch.end == offset and stretch.segment is part and (
-                    end - stretch.offset <= self._stretch_bytes):
+            elif (
+                goes_on
+                and stretch
+                and stretch.end == offset
+                and stretch.segment is part
+                and (end - stretch.offset <= self._stretch_bytes)
+            ):
                 stretch.end = end
             else:
                 stretches.append(Stretch(dirty_from, part, offset, end))
-        self._written = (last_index, self.term_at(last_index) or 0,
-                         self.configurations[-1][1] if self.configurations else b"")
+        self._written = (
+            last_index,
+            self.term_at(last_index) or 0,
+            self.configurations[-1][1] if self.configurations else b"",
+        )
 
     # --- replaying ----------------------------------------------------------------------------------------------------
     def _replay_segment(self, part: Segment, data: bytes) -> int:
@@ -168,8 +177,9 @@ class JournalIndex:
                 elif first:
                     self.adopt_base(*part.base)
                 elif part.base[:2] != self._written[:2]:
-                    raise ValueError(f"it continues from entry {index} but the previous segment ends at entry "
-                                     f"{self._written[0]}")
+                    raise ValueError(
+                        f"it continues from entry {index} but the previous segment ends at entry {self._written[0]}"
+                    )
                 self._written = part.base
             elif kind == segment.HARD_STATE:
                 self._hard_state(body)

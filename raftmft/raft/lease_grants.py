@@ -138,7 +138,8 @@ class LeaseGrants:
         if round_.nonces[member] and left_s > 0 and self._is_eligible(round_, member, now_s):
             engine.holders[member] = max(engine.holders.get(member, 0.0), now_s + left_s * CLOCK_MARGIN)
             engine.outbox.early(
-                member, LeaseGrant(engine.term(), round_.nonces[member], engine.commit_index(), int(left_s * 1000)))
+                member, LeaseGrant(engine.term(), round_.nonces[member], engine.commit_index(), int(left_s * 1000))
+            )
 
     def _is_eligible(self, round_: _Round, member: str, now_s: float) -> bool:
         """Whether the member keeps up with the majority, and the next leader will know that it is a member."""

@@ -225,9 +225,24 @@ class LeaseGrant:
 
 
 LeaseMessage = LeaseCall | LeaseRequest | LeaseGrant
-Message = (AppendEntries | AppendReply | RequestVote | Vote | Forward | ForwardReply | TimeoutNow | PreVote
-           | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed
-           | CommitIndexRequest | LeaseMessage)
+Message = (
+    AppendEntries
+    | AppendReply
+    | RequestVote
+    | Vote
+    | Forward
+    | ForwardReply
+    | TimeoutNow
+    | PreVote
+    | PreVoteReply
+    | SnapshotOffer
+    | ReadIndexRequest
+    | ReadIndexReply
+    | Confirm
+    | Confirmed
+    | CommitIndexRequest
+    | LeaseMessage
+)
 
 
 def encode(message: Message) -> bytes:
@@ -240,8 +255,15 @@ def encode(message: Message) -> bytes:
                 runs[-1][1] += 1
             else:
                 runs.append([entry[2], 1])
-        fields = [1, message.term, message.commit_index, message.prev_index, message.prev_term, runs,
-                  [entry[0] for entry in message.entries]]
+        fields = [
+            1,
+            message.term,
+            message.commit_index,
+            message.prev_index,
+            message.prev_term,
+            runs,
+            [entry[0] for entry in message.entries],
+        ]
     elif type(message) is AppendReply:
         fields = [2, message.term, message.ok, message.prev_index, message.next_index, message.clock_ms]
     elif type(message) is RequestVote:

@@ -45,9 +45,11 @@ def replay(journal: Journal, machine: Machine) -> None:
     Raises CorruptFile if the machine's applied index is outside the log.
     """
     if not journal.base_index <= machine.applied <= journal.last_index:
-        raise CorruptFile(f"{journal.path} contains entries {journal.base_index + 1} to {journal.last_index}, but the "
-                          f"state is at entry {machine.applied}: they do not match; recover another survivor, or "
-                          "restore a backup")
+        raise CorruptFile(
+            f"{journal.path} contains entries {journal.base_index + 1} to {journal.last_index}, but the "
+            f"state is at entry {machine.applied}: they do not match; recover another survivor, or "
+            "restore a backup"
+        )
     first = max(machine.applied, journal.base_index, 0) + 1
     while first <= journal.last_index:
         log = journal.slice(first, min(journal.last_index, first + REPLAYED_AT_ONCE - 1))

@@ -100,8 +100,9 @@ class Governor:
     elsewhere. The driver adds the time that it spends on sending entries and commits to `overhead_s`.
     """
 
-    def __init__(self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s, *,
-                 window_s: float = WINDOW_S) -> None:
+    def __init__(
+        self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s, *, window_s: float = WINDOW_S
+    ) -> None:
         self._pacer, self._busy_s = pacer, busy_s
         self.window_s = window_s
         self.overhead_s = self._round_cost_s = 0.0

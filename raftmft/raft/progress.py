@@ -23,9 +23,25 @@ BEST_LATENCY_DRIFT_S = 0.00002
 class Progress:
     """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
-    __slots__ = ("match", "next", "probing", "paused", "commit_told", "due", "awaits_from", "active_until",
-                 "latency_s", "best_latency_s", "late_at", "is_held", "updated_at", "_awaits_to", "_flight",
-                 "_flight_bytes", "regressions")
+    __slots__ = (
+        "match",
+        "next",
+        "probing",
+        "paused",
+        "commit_told",
+        "due",
+        "awaits_from",
+        "active_until",
+        "latency_s",
+        "best_latency_s",
+        "late_at",
+        "is_held",
+        "updated_at",
+        "_awaits_to",
+        "_flight",
+        "_flight_bytes",
+        "regressions",
+    )
 
     def __init__(self, next_index: int) -> None:
         self.match = 0

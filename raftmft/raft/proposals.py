@@ -37,8 +37,9 @@ class Proposal:
 
     __slots__ = ("payload", "deadline", "stage", "outcome", "error", "request", "index", "envelope", "_notify")
 
-    def __init__(self, payload: bytes, deadline: float, notify: Callable[[], None],
-                 envelope: Envelope | None = None) -> None:
+    def __init__(
+        self, payload: bytes, deadline: float, notify: Callable[[], None], envelope: Envelope | None = None
+    ) -> None:
         self.payload, self.deadline, self.envelope = payload, deadline, envelope
         self.stage = Stage.QUEUED
         self.outcome: Outcome | None = None

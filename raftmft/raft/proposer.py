@@ -89,8 +89,9 @@ class Attempts:
                 self._maybe_applied = True  # an earlier attempt was applied, and its outcome has been dropped
                 return self.given_up()
             if code == Code.STALE_EPOCH and self._maybe_applied:
-                return EpochOver("outcome unknown: this node was declared dead in the meantime; the change may have "
-                                 "been applied")
+                return EpochOver(
+                    "outcome unknown: this node was declared dead in the meantime; the change may have been applied"
+                )
             return result
         if isinstance(result, OutcomeUnknown):
             self._maybe_applied = True

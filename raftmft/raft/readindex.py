@@ -167,8 +167,12 @@ class ReadIndex:
     def _send_question(self, leader: str, question: _Question) -> None:
         engine, self._last_sent = self._engine, question.number
         voters = engine.configuration.voters
-        if (engine.followers_needed > 1 and engine.member in voters
-                and (now := patches.monotonic()) >= self._delegates_until and self.may_confirm_itself()):
+        if (
+            engine.followers_needed > 1
+            and engine.member in voters
+            and (now := patches.monotonic()) >= self._delegates_until
+            and self.may_confirm_itself()
+        ):
             request = CommitIndexRequest(engine.term(), question.number, digest_of(voters))
             engine.outbox.early(leader, request, self.lost)
             question.voters, question.late_at = voters, now + self._window.late_s

@@ -114,14 +114,30 @@ class Replica:
     the machine is behind the journal's base.
     """
 
-    def __init__(self, member: str, founders: Sequence[str], journal: Journal, machine: StateMachine, *,
-                 timing: Timing | None = None, rng: Random | None = None, snapshots: Sequence[SnapshotPoint] = (),
-                 wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000) -> None:
+    def __init__(
+        self,
+        member: str,
+        founders: Sequence[str],
+        journal: Journal,
+        machine: StateMachine,
+        *,
+        timing: Timing | None = None,
+        rng: Random | None = None,
+        snapshots: Sequence[SnapshotPoint] = (),
+        wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+    ) -> None:
         rng = rng or Random()
         self.member, self.journal, self.machine = member, journal, machine
         self.table = ProposalTable()
-        self.engine = Engine(member, list(founders), journal, timing or Timing(), rng,
-                             on_append=self._take_commands, on_uncertain=self._uncertain)
+        self.engine = Engine(
+            member,
+            list(founders),
+            journal,
+            timing or Timing(),
+            rng,
+            on_append=self._take_commands,
+            on_uncertain=self._uncertain,
+        )
         self.pacer = Pacer(self.engine)
         self.reads = ReadIndex(self.engine, rng.getrandbits(48))
         self.lease = Lease(self.engine, rng)
@@ -225,8 +241,11 @@ class Replica:
     def may_skip_tick(self) -> bool:
         """Whether this is a follower without a lease whose election cannot become due during the next ticks."""
         engine, timing = self.engine, self.engine.timing
-        return (engine.state() == FOLLOWER and not self.lease.is_held
-                and patches.monotonic() - engine.heard_leader_at < timing.election_min_s - 4 * timing.tick_s)
+        return (
+            engine.state() == FOLLOWER
+            and not self.lease.is_held
+            and patches.monotonic() - engine.heard_leader_at < timing.election_min_s - 4 * timing.tick_s
+        )
 
     def can_apply(self) -> bool:
         """Whether any entries are committed and on the local disk, but not applied yet."""
@@ -240,8 +259,13 @@ class Replica:
         applied, commit = engine.applied(), engine.commit_index()
         if commit <= applied or self.journal.durable_index <= applied or self._is_apply_paused:
             return False
-        return (applied < self._apply_to or applied < engine.urgent_index or self.reads.is_behind
-                or self.lease.is_held or self.table.awaits_any(commit))
+        return (
+            applied < self._apply_to
+            or applied < engine.urgent_index
+            or self.reads.is_behind
+            or self.lease.is_held
+            or self.table.awaits_any(commit)
+        )
 
     def pause_apply(self, is_paused: bool) -> None:
         """Keeps `is_apply_due` false, or ends that. Entries are still replicated and committed meanwhile."""
@@ -326,8 +350,13 @@ class Replica:
         now = patches.monotonic()
         if now - self._dropped_logged_at >= 10.0:
             self._dropped_logged_at = now
-            logger.warning("dropped a raft message from %.64r: %s (%d so far)", member, reason, self._dropped,
-                           extra=fields(member=member, count=self._dropped))
+            logger.warning(
+                "dropped a raft message from %.64r: %s (%d so far)",
+                member,
+                reason,
+                self._dropped,
+                extra=fields(member=member, count=self._dropped),
+            )
 
     def status(self) -> RaftStatus:
         """Returns this member's current view of the cluster."""
@@ -335,10 +364,20 @@ class Replica:
         state = engine.state()
         role = "leader" if state == LEADER else "candidate" if state == CANDIDATE else "follower"
         return RaftStatus(
-            self.member, role, engine.leader(), engine.term(), engine.commit_index(), engine.applied(),
-            self.journal.last_index, engine.has_quorum(), engine.contacts(),
-            {member: progress.match for member, progress in engine.progress.items()}, self._dropped,
-            engine.configuration, engine.is_settled(), bool(self.lease.read_index()),
+            self.member,
+            role,
+            engine.leader(),
+            engine.term(),
+            engine.commit_index(),
+            engine.applied(),
+            self.journal.last_index,
+            engine.has_quorum(),
+            engine.contacts(),
+            {member: progress.match for member, progress in engine.progress.items()},
+            self._dropped,
+            engine.configuration,
+            engine.is_settled(),
+            bool(self.lease.read_index()),
         )
 
     def close(self) -> None:
@@ -517,7 +556,7 @@ class Replica:
                 outcomes[index] = Outcome(index, rejection=Rejection(Code.INVALID, f"not a command: {error}"))
                 continue
             if type(entries[-1].envelope.command) in _ENDS_BATCH:
-                del log[index - log[0][1] + 1:]
+                del log[index - log[0][1] + 1 :]
                 self._apply_count = MIN_APPLY
                 break
         if entries:

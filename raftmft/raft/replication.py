@@ -169,13 +169,18 @@ class Replication(Elections):
     def _rank(self) -> None:
         """Orders the voters by their latency, and sends to everybody if a commit is waiting for a late one."""
         now, connected, needed = patches.monotonic(), self._SyncObj__connectedNodes, self.followers_needed
-        voters = [progress for member, progress in self.progress.items()
-                  if member in connected and member in self._SyncObj__otherNodes]
+        voters = [
+            progress
+            for member, progress in self.progress.items()
+            if member in connected and member in self._SyncObj__otherNodes
+        ]
         self._ranked = tuple(sorted(voters, key=attrgetter("latency_s")))
         on_time = [progress for progress in self._ranked if progress.late_at > now]
         self._quick_s = on_time[:needed][-1].latency_s + SLACK_S if on_time and needed else 0.0
-        self._overlaps = (self._quick_s > DISTANT_S + SLACK_S
-                          and sum(now < one.active_until for one in self.progress.values()) <= MIN_ACTIVE)
+        self._overlaps = (
+            self._quick_s > DISTANT_S + SLACK_S
+            and sum(now < one.active_until for one in self.progress.values()) <= MIN_ACTIVE
+        )
         last = self.journal.last_index
         if self.commit_index() < last and sum(one.due >= last and not one.is_held for one in on_time) < needed:
             self._widen()

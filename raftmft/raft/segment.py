@@ -83,8 +83,10 @@ def read_head(path: str, data: bytes | memoryview) -> int:
     if crc != zlib.crc32(data[: _HEAD.size - 4]):
         raise PromisesLost(f"{path}: the header (byte 0) fails its checksum")
     if version != VERSION:
-        raise CorruptFile(f"{path} has journal format {version}, but this version supports only format {VERSION}; "
-                          "nothing was changed. Run the release that wrote it")
+        raise CorruptFile(
+            f"{path} has journal format {version}, but this version supports only format {VERSION}; "
+            "nothing was changed. Run the release that wrote it"
+        )
     return int(salt)
 
 

@@ -68,8 +68,11 @@ class SnapshotFetch:
         if made != wanted:
             raise RaftmftError("the fetched blocks do not match the offered snapshot")
         path = str(self._target.path)
-        for step in (partial(self._folder.restore, made, path), partial(settle, path),
-                     partial(self._target.hash_file, self._target.path)):
+        for step in (
+            partial(self._folder.restore, made, path),
+            partial(settle, path),
+            partial(self._target.hash_file, self._target.path),
+        ):
             await trio.to_thread.run_sync(step)
 
     async def _get_all(self, ids: Sequence[bytes]) -> list[bytes | bytearray]:

@@ -100,17 +100,22 @@ def read_header(data: bytes | bytearray) -> Snapshot:
     count = len(sizes) // 4
     if not 0 < count <= MAX_BLOCKS or len(sizes) != 4 * count or len(ids) != _ID_BYTES * count:
         raise FrameError("a snapshot header with too many or no blocks")
-    blocks = tuple((int.from_bytes(sizes[4 * n : 4 * n + 4], "little"), ids[_ID_BYTES * n : _ID_BYTES * (n + 1)])
-                   for n in range(count))
-    if index < 1 or term < 0 or not 0 < raw_bytes <= count * BLOCK_BYTES or any(
-            not 0 < size <= 1 << 20 for size, _ in blocks):
+    blocks = tuple(
+        (int.from_bytes(sizes[4 * n : 4 * n + 4], "little"), ids[_ID_BYTES * n : _ID_BYTES * (n + 1)])
+        for n in range(count)
+    )
+    if (
+        index < 1
+        or term < 0
+        or not 0 < raw_bytes <= count * BLOCK_BYTES
+        or any(not 0 < size <= 1 << 20 for size, _ in blocks)
+    ):
         raise FrameError("a snapshot header with numbers out of range")
     return Snapshot(index, term, configuration, raw_bytes, blocks)
 
 
 class SnapshotFolder:
-    """The snapshot files with the prefix `path`. Only one thread may write at a time. Use `latest` on the event loop.
-    """
+    """The snapshot files with the prefix `path`. Only one thread may write at a time. Use `latest` on the event loop."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -148,8 +153,9 @@ class SnapshotFolder:
         """
         OsDisk().create(self.path + GUARD, _HEAD.pack(MAGIC, VERSION + 1)).close()
 
-    def make(self, state: str, index: int, term: int, configuration: bytes,
-             between: Callable[[], object] = lambda: None) -> Snapshot:
+    def make(
+        self, state: str, index: int, term: int, configuration: bytes, between: Callable[[], object] = lambda: None
+    ) -> Snapshot:
         """Creates a durable snapshot of the file `state`, whose last applied entry is `index`. Call it in a thread.
 
         Raises OSError or any exception from `between`, which is called before each block. An
@@ -268,9 +274,13 @@ class SnapshotWriter:
             os.fsync(folder)
         finally:
             os.close(folder)
-        logger.info("snapshot of entry %d: %d bytes of state, compressed to %d",
-                    snapshot.index, raw_bytes, snapshot.size_bytes,
-                    extra=fields(index=snapshot.index))
+        logger.info(
+            "snapshot of entry %d: %d bytes of state, compressed to %d",
+            snapshot.index,
+            raw_bytes,
+            snapshot.size_bytes,
+            extra=fields(index=snapshot.index),
+        )
         return snapshot
 
 
@@ -329,8 +339,10 @@ def read_open(file: BinaryIO, path: str) -> Snapshot:
     if version not in LIKELY_VERSIONS:
         raise FrameError("its version is damaged")
     if version != VERSION:
-        raise CorruptFile(f"{path} has snapshot format {version}, but this version supports only format {VERSION}; "
-                          "nothing was changed. Run the release that wrote it")
+        raise CorruptFile(
+            f"{path} has snapshot format {version}, but this version supports only format {VERSION}; "
+            "nothing was changed. Run the release that wrote it"
+        )
     size = file.seek(0, os.SEEK_END)
     if size < _HEAD.size + _FOOTER.size:
         raise FrameError("it is truncated")

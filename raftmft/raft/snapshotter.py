@@ -45,9 +45,17 @@ class Snapshotter:
     replaced stop the node.
     """
 
-    def __init__(self, driver: RaftDriver, folder: SnapshotFolder, checkpointer: Checkpointer, fetch: Fetch, *,
-                 look_every_s: float = LOOK_EVERY_S, again_s: float = AGAIN_S,
-                 fetch_again_s: float = FETCH_AGAIN_S) -> None:
+    def __init__(
+        self,
+        driver: RaftDriver,
+        folder: SnapshotFolder,
+        checkpointer: Checkpointer,
+        fetch: Fetch,
+        *,
+        look_every_s: float = LOOK_EVERY_S,
+        again_s: float = AGAIN_S,
+        fetch_again_s: float = FETCH_AGAIN_S,
+    ) -> None:
         self._driver, self._folder, self._checkpointer, self._fetch = driver, folder, checkpointer, fetch
         self.look_every_s, self.again_s = look_every_s, again_s
         self.fetch_again_s = fetch_again_s
@@ -201,8 +209,12 @@ class Snapshotter:
 
     # --- installing --------------------------------------------------------------------------------------------------
     async def _install(self, member: str, offer: SnapshotOffer) -> None:
-        logger.info("the leader %s no longer has the log entries that this member needs: fetching its snapshot of "
-                    "entry %d", member, offer.index, extra=fields(member=member, index=offer.index))
+        logger.info(
+            "the leader %s no longer has the log entries that this member needs: fetching its snapshot of entry %d",
+            member,
+            offer.index,
+            extra=fields(member=member, index=offer.index),
+        )
         try:
             async with self._pin:
                 incoming = self._checkpointer.checkpoint.incoming()
@@ -211,8 +223,13 @@ class Snapshotter:
         except (StateFailed, ProgramTooOld):
             raise  # a retry cannot help, so the node stops
         except (OSError, RaftmftError, FrameError) as error:
-            logger.warning("cannot fetch the snapshot of entry %d from %s: %s", offer.index, member, error,
-                           extra=fields(member=member, index=offer.index))
+            logger.warning(
+                "cannot fetch the snapshot of entry %d from %s: %s",
+                offer.index,
+                member,
+                error,
+                extra=fields(member=member, index=offer.index),
+            )
             await trio.to_thread.run_sync(partial(self._incoming_copy.unlink, missing_ok=True))
             await trio.sleep(self.fetch_again_s)
 

@@ -207,8 +207,12 @@ class StateFile:
                 if is_saved or not (mask or checkpoint.matches(block, live)):
                     raise self._damage(f"block {block} fails its checksum")
                 if not repairable and not self.is_copy_damaged:
-                    logger.error("%s is damaged in block %d; repairing it from the state. Check this disk",
-                                 checkpoint.path, block, extra=fields(file=checkpoint.path))
+                    logger.error(
+                        "%s is damaged in block %d; repairing it from the state. Check this disk",
+                        checkpoint.path,
+                        block,
+                        extra=fields(file=checkpoint.path),
+                    )
                 if mask:
                     self.is_copy_damaged = True
                 else:
@@ -233,8 +237,9 @@ class StateFile:
 
     def _reverted(self, live: bytes, saved: bytes, mask: int) -> bytes:
         size = self._page_bytes
-        return b"".join([(saved if mask >> bit & 1 else live)[bit * size : (bit + 1) * size]
-                         for bit in range(BLOCK_BYTES // size)])
+        return b"".join(
+            [(saved if mask >> bit & 1 else live)[bit * size : (bit + 1) * size] for bit in range(BLOCK_BYTES // size)]
+        )
 
     @contextmanager
     def _reporting_damage(self) -> Iterator[None]:
@@ -244,8 +249,10 @@ class StateFile:
             raise self._damage(str(damage)) from None
 
     def _damage(self, what: str) -> StateFailed:
-        return StateFailed(f"{self.path} is damaged ({what}); check the disk and restart the node, which repairs the "
-                           "file from its checkpoint")
+        return StateFailed(
+            f"{self.path} is damaged ({what}); check the disk and restart the node, which repairs the "
+            "file from its checkpoint"
+        )
 
 
 def roll_back(path: Path, folder: Path, base_index: int) -> Checkpoint | None:

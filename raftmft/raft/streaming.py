@@ -120,8 +120,10 @@ class Stream:
         return data if self._matches(checkpoint, part, data) else None
 
     def _matches(self, checkpoint: Checkpoint, part: int, data: bytes) -> bool:
-        return all(checkpoint.matches(block, data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES])
-                   for at, block in enumerate(self._blocks(part)))
+        return all(
+            checkpoint.matches(block, data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES])
+            for at, block in enumerate(self._blocks(part))
+        )
 
 
 def read_stream(header: bytes | bytearray) -> Stream | None:

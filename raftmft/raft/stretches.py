@@ -86,8 +86,9 @@ def _read(stretch: Stretch, end: int) -> list[LogEntry]:
     while stretch.offset + at < end:
         records = segment.batch_at(view, part.salt, at, stretch.offset + at)
         if records is None:
-            raise LogDamaged(f"{part.path} is damaged at byte {stretch.offset + at}: the record there fails its "
-                             "checksum")
+            raise LogDamaged(
+                f"{part.path} is damaged at byte {stretch.offset + at}: the record there fails its checksum"
+            )
         at += segment.BATCH_SIZE + len(records)
         for kind, body in segment.split(records):
             if kind == segment.ENTRY:

@@ -56,8 +56,12 @@ class Outbox(Transport):
     def send(self, node: Node, message: dict[str, Any]) -> bool:
         """Queues pysyncobj's vote requests. engine.py overrides the code that sends the library's other messages."""
         assert message["type"] == "request_vote", f"pysyncobj sent {message['type']!r} by itself"
-        self.late(node.id, RequestVote(message["term"], message["last_log_index"], message["last_log_term"],
-                                       self._engine.stands_for_its_leader))
+        self.late(
+            node.id,
+            RequestVote(
+                message["term"], message["last_log_index"], message["last_log_term"], self._engine.stands_for_its_leader
+            ),
+        )
         return True
 
     def early(self, member: str, message: Message, lost: Callable[[], None] | None = None) -> None:

@@ -77,8 +77,9 @@ class _Cost(NamedTuple):
 class VoterPolicy:
     """Observes the members on the leader, and plans promotions and demotions. Call `plan` several times per FRESH_S."""
 
-    def __init__(self, *, replace_after_s: float = REPLACE_AFTER_S, stable_s: float = STABLE_S,
-                 probation_s: float = PROBATION_S) -> None:
+    def __init__(
+        self, *, replace_after_s: float = REPLACE_AFTER_S, stable_s: float = STABLE_S, probation_s: float = PROBATION_S
+    ) -> None:
         self._replace_after_s, self._stable_s, self._probation_s = replace_after_s, stable_s, probation_s
         self._term, self._leads_since_s = 0, 0.0
         self._commits: deque[tuple[float, int]] = deque()
@@ -98,8 +99,11 @@ class VoterPolicy:
         voters = frozenset(member.id for member in members).intersection(status.configuration.voters)
         ready = frozenset(self._caught_up_since_s).intersection(status.configuration.learners)
         failed = frozenset(m for m, since_s in self._behind_since_s.items() if now_s - since_s >= self._replace_after_s)
-        stable = frozenset(m for m, since_s in self._caught_up_since_s.items()
-                           if now_s - since_s >= (self._probation_s if m in self._on_probation else self._stable_s))
+        stable = frozenset(
+            m
+            for m, since_s in self._caught_up_since_s.items()
+            if now_s - since_s >= (self._probation_s if m in self._on_probation else self._stable_s)
+        )
         self._on_probation = (self._on_probation | failed) - stable
         nominee = self._nominee if now_s < self._nominated_until_s else ""
         replaceable = voters - {status.member, nominee}
@@ -149,8 +153,9 @@ def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], choices
 
 
 @lru_cache(maxsize=1)  # the arguments rarely change
-def _best_successor(members: tuple[Candidate, ...], voters: frozenset[str], successors: frozenset[str],
-                    replaceable: frozenset[str]) -> tuple[str, ...]:
+def _best_successor(
+    members: tuple[Candidate, ...], voters: frozenset[str], successors: frozenset[str], replaceable: frozenset[str]
+) -> tuple[str, ...]:
     """Returns the successor whose exchange for a replaceable voter gains the most, or () if none gains anything."""
     exchanges = [(_cost(members, voters ^ {new, old}), (new,)) for new in successors for old in replaceable]
     unchanged: tuple[_Cost, tuple[str, ...]] = (_cost(members, voters), ())
@@ -166,7 +171,8 @@ def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
         concentration=sum(count * count for count in votes.values()),
         outlying=sum(member.is_outlying and not member.is_witness for member in voting),
         non_witnesses=sum(not member.is_witness for member in voting),
-        in_small_zones=-sum(sizes[zone] * count for zone, count in votes.items()))
+        in_small_zones=-sum(sizes[zone] * count for zone, count in votes.items()),
+    )
 
 
 def _zone(member: Candidate) -> str:

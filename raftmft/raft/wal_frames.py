@@ -69,8 +69,9 @@ class WalFrames:
             if 0 in pages or not {salt, _NO_SALT}.issuperset(salts):
                 raise PageDamaged("its WAL has lost a frame")
             # The WAL's header and a frame's header both end with the salt and the checksum.
-            before = self._read(self._offset(start - 1) + _FRAME_SALT_OFFSET if start else _SALT_OFFSET,
-                                _SALT_BYTES + _CHECKSUM.size)
+            before = self._read(
+                self._offset(start - 1) + _FRAME_SALT_OFFSET if start else _SALT_OFFSET, _SALT_BYTES + _CHECKSUM.size
+            )
             # Some SQLite versions omit salt and checksum from the rest of a transaction that has outgrown its cache
             # and returned to a savepoint. Those frames and the next cannot be verified.
             unsalted += [frame for frame, own in enumerate(salts, start) if own == _NO_SALT]
@@ -120,8 +121,10 @@ class _WordSums:
         self._low += sum([number & self._low_mask for number in numbers])
 
     def pairs(self) -> Iterable[tuple[int, int]]:
-        low, high = (memoryview(number.to_bytes(self._size_bytes, sys.byteorder)).cast("Q")
-                     for number in (self._low, (self._total - self._low) >> 32))
+        low, high = (
+            memoryview(number.to_bytes(self._size_bytes, sys.byteorder)).cast("Q")
+            for number in (self._low, (self._total - self._low) >> 32)
+        )
         return zip(low, high, strict=True) if sys.byteorder == "little" else zip(high, low, strict=True)
 
 

@@ -98,13 +98,18 @@ class Cache:
             self.db.execute("DELETE FROM listed")
             self.db.execute("DELETE FROM retired")
             self.db.executemany("INSERT OR IGNORE INTO retired VALUES (?)", ((name,) for name in retired))
-            self.db.executemany("INSERT OR IGNORE INTO listed VALUES (?, ?, ?)",
-                                ((number_of(name), name, min(size, MAX_PACK_BYTES + 1)) for name, size in packs))
+            self.db.executemany(
+                "INSERT OR IGNORE INTO listed VALUES (?, ?, ?)",
+                ((number_of(name), name, min(size, MAX_PACK_BYTES + 1)) for name, size in packs),
+            )
 
     def unknown_packs(self, limit: int, after: int = -1 << 63) -> list[tuple[int, str, int]]:
         """Returns (number, name, size) of listed packs whose trailers are not cached, in order of their numbers."""
-        return self.db.execute("SELECT number, name, size FROM listed WHERE number > ? AND number NOT IN "
-                               "(SELECT number FROM packs) ORDER BY number LIMIT ?", (after, limit)).fetchall()
+        return self.db.execute(
+            "SELECT number, name, size FROM listed WHERE number > ? AND number NOT IN "
+            "(SELECT number FROM packs) ORDER BY number LIMIT ?",
+            (after, limit),
+        ).fetchall()
 
     def update_usable(self) -> bool:
         """Determines which packs are intact and not retired. Returns whether any pack has ceased to be so."""
@@ -119,8 +124,10 @@ class Cache:
         if self.db.execute("SELECT 1 FROM earlier").fetchone():
             with self.transaction():
                 for (number,) in self.db.execute("SELECT number FROM packs WHERE number IN earlier").fetchall():
-                    self.db.executemany("DELETE FROM blobs WHERE id = ? AND pack = ?",
-                                        (row[:2] for row in _rows(number, self.pack(number).trailer)))
+                    self.db.executemany(
+                        "DELETE FROM blobs WHERE id = ? AND pack = ?",
+                        (row[:2] for row in _rows(number, self.pack(number).trailer)),
+                    )
                 for table in ("trailers", "packs"):
                     self.db.execute(f"DELETE FROM {table} WHERE number IN earlier")
                 # An empty listing may be that of a mount point. If the packs return, their indexes are needed again.
@@ -130,10 +137,12 @@ class Cache:
         """Caches trailers, and whether an index is known to contain them. Must be called in a transaction."""
         for pack in packs:
             number = number_of(pack.name)
-            if self.db.execute("INSERT OR IGNORE INTO packs VALUES (?, ?, ?, ?)",
-                               (number, pack.name, pack.size, is_indexed)).rowcount:
-                self.db.execute("INSERT OR REPLACE INTO trailers VALUES (?, ?, ?)",
-                                (number, _checksum(pack), pack.trailer))
+            if self.db.execute(
+                "INSERT OR IGNORE INTO packs VALUES (?, ?, ?, ?)", (number, pack.name, pack.size, is_indexed)
+            ).rowcount:
+                self.db.execute(
+                    "INSERT OR REPLACE INTO trailers VALUES (?, ?, ?)", (number, _checksum(pack), pack.trailer)
+                )
                 self.db.executemany("INSERT OR IGNORE INTO blobs VALUES (?, ?, ?, ?, ?)", _rows(number, pack.trailer))
             elif is_indexed:
                 self.db.execute("UPDATE packs SET is_indexed = 1 WHERE number = ?", (number,))
@@ -148,8 +157,9 @@ class Cache:
 
     def pack(self, number: int) -> Pack:
         """Returns a cached pack. It has a checksum, because damage to it would be copied into an index."""
-        row = self.db.execute("SELECT name, size, trailer, checksum FROM packs JOIN trailers USING (number) "
-                              "WHERE number = ?", (number,)).fetchone()
+        row = self.db.execute(
+            "SELECT name, size, trailer, checksum FROM packs JOIN trailers USING (number) WHERE number = ?", (number,)
+        ).fetchone()
         if row is None or not isinstance(row[2], bytes) or _checksum(pack := Pack(*row[:3])) != row[3]:
             raise InvalidContent("a trailer is damaged")
         return pack
@@ -163,11 +173,14 @@ class Cache:
         packs, lacking = set(), []
         for start in range(0, len(ids), QUERY_IDS):
             # The LIMIT keeps SQLite from merging the subquery, which would look each id up twice.
-            ((numbers, positions),) = self.db.execute(f"""{EACH_ID}
+            ((numbers, positions),) = self.db.execute(
+                f"""{EACH_ID}
                 SELECT json_group_array(DISTINCT pack), json_group_array(at) FILTER (WHERE pack IS NULL) FROM (
                     SELECT at, (SELECT b.pack FROM blobs b CROSS JOIN usable u ON u.number = b.pack
                                 WHERE b.id = w.id) pack
-                    FROM wanted w LIMIT {QUERY_IDS})""", (b"".join(ids[start:start + QUERY_IDS]),))
+                    FROM wanted w LIMIT {QUERY_IDS})""",
+                (b"".join(ids[start : start + QUERY_IDS]),),
+            )
             packs.update(json.loads(numbers))
             lacking += [ids[start + at // ID_SIZE] for at in sorted(json.loads(positions))]
         return packs - {None}, lacking
@@ -176,12 +189,15 @@ class Cache:
         """Returns all copies of these blobs in listed packs. Those in retired or truncated packs come last."""
         if not ids:
             return []
-        rows = self.db.execute(f"""{EACH_ID} SELECT l.name, b.offset, b.length, b.encoding, b.id
+        rows = self.db.execute(
+            f"""{EACH_ID} SELECT l.name, b.offset, b.length, b.encoding, b.id
             FROM wanted w CROSS JOIN blobs b ON b.id = w.id CROSS JOIN listed l ON l.number = b.pack
             WHERE typeof(b.offset) = 'integer' AND b.offset BETWEEN 0 AND {MAX_PACK_BYTES}
               AND typeof(b.length) = 'integer' AND b.length BETWEEN 1 AND {2 * MAX_BLOB_BYTES}
               AND (NOT ?2 OR +b.pack IN usable)
-            ORDER BY b.pack NOT IN usable""", (b"".join(ids), only_usable))
+            ORDER BY b.pack NOT IN usable""",
+            (b"".join(ids), only_usable),
+        )
         return list(map(Place._make, rows))
 
 

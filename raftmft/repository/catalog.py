@@ -58,8 +58,11 @@ class Catalog:
             except (sqlite3.Error, OSError) as error:
                 subject = f"the backup cache in {self._directory or tempfile.gettempdir()}"
                 advice = "check the free space and permissions there"
-                raise RepositoryError(describe(error, subject, if_disk=advice) if isinstance(error, sqlite3.Error) else
-                                      f"{subject} cannot be used ({error}); {advice}") from None
+                raise RepositoryError(
+                    describe(error, subject, if_disk=advice)
+                    if isinstance(error, sqlite3.Error)
+                    else f"{subject} cannot be used ({error}); {advice}"
+                ) from None
 
     def refresh(self) -> None:
         """Lists the target and loads the trailers of the packs that are not cached."""
@@ -67,10 +70,13 @@ class Catalog:
 
     def attach_work(self) -> None:
         """Adds the empty, private schema `work`. If the cache is rebuilt later, statements on that schema fail."""
+
         def attach(cache: Cache) -> None:
             cache.db.execute("ATTACH ? AS work", (str(self._scratch() / "work.db"),))
-            cache.db.executescript("PRAGMA work.journal_mode = OFF; PRAGMA work.synchronous = OFF; "
-                                   f"PRAGMA work.cache_size = -{MAX_MEMORY_KIB};")
+            cache.db.executescript(
+                "PRAGMA work.journal_mode = OFF; PRAGMA work.synchronous = OFF; "
+                f"PRAGMA work.cache_size = -{MAX_MEMORY_KIB};"
+            )
 
         self.use(attach)
 

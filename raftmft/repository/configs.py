@@ -33,8 +33,10 @@ def check_identity(storage: Storage, keys: RepositoryKeys) -> None:
     if any(is_config_of(storage, keys, read_config(storage, name)) for name in CONFIGS):
         return
     check_id(storage, keys)
-    raise NoRepository(f"the config in {storage} has been replaced, possibly by one with an earlier passphrase; "
-                       f"{REPEAT}, or remove the backup target and add it again")
+    raise NoRepository(
+        f"the config in {storage} has been replaced, possibly by one with an earlier passphrase; "
+        f"{REPEAT}, or remove the backup target and add it again"
+    )
 
 
 def is_config_of(storage: Storage, keys: RepositoryKeys, config: bytes | None) -> bool:
@@ -52,12 +54,15 @@ def write_config(storage: Storage, name: str, config: bytes) -> None:
         storage.delete(name)
         storage.put(name, config)
     if read_config(storage, name) != config:
-        raise StorageError(f"{storage}: {name} differs from what has just been written; check the target, and that "
-                           "nothing else writes to it")
+        raise StorageError(
+            f"{storage}: {name} differs from what has just been written; check the target, and that "
+            "nothing else writes to it"
+        )
 
 
-def change_passphrase(storage: Storage, keys: RepositoryKeys, old: str, new: str,
-                      before_writing: Callable[[], None] = lambda: None) -> RepositoryKeys:
+def change_passphrase(
+    storage: Storage, keys: RepositoryKeys, old: str, new: str, before_writing: Callable[[], None] = lambda: None
+) -> RepositoryKeys:
     """Makes `new` the only passphrase of the repository, and returns the keys with the hash of the new config.
 
     A change that was interrupted is finished. Raises RepositoryError before anything is written, or StorageError.
@@ -72,12 +77,17 @@ def change_passphrase(storage: Storage, keys: RepositoryKeys, old: str, new: str
         readable, unlocked = opened
         config = encrypted(unlocked, new)
     else:
-        raise WrongPassphrase(f"the current passphrase is wrong for the repository in {storage}; if it is lost, add a "
-                              "new backup target in an empty location")
+        raise WrongPassphrase(
+            f"the current passphrase is wrong for the repository in {storage}; if it is lost, add a "
+            "new backup target in an empty location"
+        )
     if (changed := decrypted(config, new)) is None or changed.private_key != unlocked.private_key:
         raise RepositoryError("the new config cannot be decrypted, so nothing was changed; check this host's memory")
-    replaced = [*(digest for each in own for digest in _predecessors(storage, keys, each)), *map(_digest, own),
-                keys.config_digest]
+    replaced = [
+        *(digest for each in own for digest in _predecessors(storage, keys, each)),
+        *map(_digest, own),
+        keys.config_digest,
+    ]
     before_writing()
     if any(read_config(storage, name) != before for name, before in found.items()):
         raise RepositoryError(f"another process has changed the config in {storage} at the same time; {REPEAT}")

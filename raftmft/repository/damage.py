@@ -28,6 +28,7 @@ _PROBE_BYTES = 16
 
 def examine(repository: Repository, names: Iterable[str]) -> Iterator[tuple[packs.Pack, str]]:
     """Reads usable packs completely. Yields each in order, with its damage or "". An outage is raised."""
+
     def read(name: str) -> tuple[packs.Pack, str]:
         pack = repository.catalog.use(lambda cache: cache.pack(number_of(name)))
         found = _read(repository, name, pack.size)
@@ -46,10 +47,14 @@ def refusal_of(repository: Repository, name: str) -> str:
 
 def refused_packs(repository: Repository) -> dict[str, str]:
     """Returns the damage of the usable packs that the listing shows as doubtful and that cannot be read."""
-    doubtful = _usable(repository, (path.rpartition("/")[2] for path in set(repository.storage.doubtful)
-                                    if packs.is_pack(path)))
-    return {name: damage for name, damage in in_parallel(lambda name: (name, refusal_of(repository, name)), doubtful)
-            if damage}
+    doubtful = _usable(
+        repository, (path.rpartition("/")[2] for path in set(repository.storage.doubtful) if packs.is_pack(path))
+    )
+    return {
+        name: damage
+        for name, damage in in_parallel(lambda name: (name, refusal_of(repository, name)), doubtful)
+        if damage
+    }
 
 
 def suspected_packs(repository: Repository) -> dict[str, str]:
@@ -60,13 +65,18 @@ def suspected_packs(repository: Repository) -> dict[str, str]:
 
 def has_missing_packs(repository: Repository) -> bool:
     """Returns whether a current index names a pack that is gone although nothing has retired it."""
+
     def find(cache: Cache) -> bool:
         indexes = Indexes(repository.records, cache)
         indexes.load()
-        gone = {number for (number,) in cache.db.execute(
-            """SELECT n.value FROM json_each(?) AS given CROSS JOIN indexes i ON i.name = given.value,
+        gone = {
+            number
+            for (number,) in cache.db.execute(
+                """SELECT n.value FROM json_each(?) AS given CROSS JOIN indexes i ON i.name = given.value,
                json_each(i.numbers) AS n WHERE n.value NOT IN (SELECT number FROM listed)""",
-            (json.dumps(list(indexes.current)),))}
+                (json.dumps(list(indexes.current)),),
+            )
+        }
         retired = cache.db.execute("SELECT name FROM retired WHERE name NOT LIKE '%-%'").fetchall()
         return bool(gone.difference(number_of(name) for (name,) in retired))
 

@@ -92,8 +92,9 @@ class Destination:
         """Gives a file another name."""
         source = os.dup(self._directory(existing[:-1]))
         try:
-            os.link(existing[-1], path[-1], src_dir_fd=source, dst_dir_fd=self._directory(path[:-1]),
-                    follow_symlinks=False)
+            os.link(
+                existing[-1], path[-1], src_dir_fd=source, dst_dir_fd=self._directory(path[:-1]), follow_symlinks=False
+            )
         finally:
             os.close(source)
 
@@ -126,7 +127,7 @@ class Destination:
             known -= 1
         fd = self._open[path[:known]] if known else self._root
         for depth in range(known, len(path)):
-            fd = self._open[path[:depth + 1]] = os.open(path[depth], _DIRECTORY, dir_fd=fd)
+            fd = self._open[path[: depth + 1]] = os.open(path[depth], _DIRECTORY, dir_fd=fd)
             if len(self._open) > MAX_OPEN_DIRECTORIES:
                 os.close(self._open.pop(next(iter(self._open))))
         return fd

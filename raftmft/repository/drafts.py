@@ -111,7 +111,7 @@ class SnapshotDraft:
             if blocks != -(-size // STATE_BLOCK_BYTES):
                 raise RepositoryError(mismatch)
             for first in range(0, blocks, STATE_PIECE_IDS):
-                piece = block_ids[first * ID_SIZE:(first + STATE_PIECE_IDS) * ID_SIZE]
+                piece = block_ids[first * ID_SIZE : (first + STATE_PIECE_IDS) * ID_SIZE]
                 piece_id, lacking = self._add_piece(piece)
                 piece_ids.append(piece_id)
                 for number, block_id in enumerate(split_ids(piece) if lacking else (), first):
@@ -124,9 +124,17 @@ class SnapshotDraft:
         self._essential += [block_ids, *piece_ids]
         self._state = size, self._list_of(piece_ids, depth=1)
 
-    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = (),
-               clock_ms: int = 0, ancestors: Mapping[str, int] | None = None,
-               host: Mapping[str, str] | None = None, lost: list[str] | None = None) -> Snapshot:
+    def commit(
+        self,
+        info: SnapshotInfo,
+        cluster_key: bytes,
+        *,
+        missing: Collection[bytes] = (),
+        clock_ms: int = 0,
+        ancestors: Mapping[str, int] | None = None,
+        host: Mapping[str, str] | None = None,
+        lost: list[str] | None = None,
+    ) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
         Raises ContentLacking otherwise, or DamageFound, after which the caller may begin another draft. Raises NotOwner
@@ -135,10 +143,16 @@ class SnapshotDraft:
         """
         assert self._state is not None, "add_state comes first"
         repository, excused, snapshot_id = self._repository, set(missing), new_id(info.time_ms)
-        value = {"info": asdict(info), "chunks": self._chunks, "missing": len(excused), "state_bytes": self._state[0],
-                 "state_list": self._state[1], "content_list": self._list_of(self._content_pieces, depth=1),
-                 "missing_list": self._list_of(sorted(excused), depth=0),
-                 "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
+        value = {
+            "info": asdict(info),
+            "chunks": self._chunks,
+            "missing": len(excused),
+            "state_bytes": self._state[0],
+            "state_list": self._state[1],
+            "content_list": self._list_of(self._content_pieces, depth=1),
+            "missing_list": self._list_of(sorted(excused), depth=0),
+            "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key),
+        }
         if 0 < len(self._audit_pieces) <= MAX_AUDIT_PIECES * ID_SIZE:
             value["audit_list"] = IdList(1, self._audit_pieces)
         if 0 < clock_ms < info.time_ms - MAX_CLOCK_SKEW_MS:
@@ -228,12 +242,13 @@ class SnapshotDraft:
                 self.facts.put(piece_id, encode_packs(packs))
             lacking = [blob_id for blob_id in lacking if blob_id == piece_id or blob_id not in excused]
             count += len(lacking)
-            first += lacking[:MAX_REPORTED_IDS - len(first)]
+            first += lacking[: MAX_REPORTED_IDS - len(first)]
         gone = self._relied_on - repository.catalog.use(Cache.usable)
         if count or gone:
             amount = counted(count, "blob") if count else counted(len(gone), "pack")
-            raise ContentLacking(f"the snapshot was not saved because {repository} lacks {amount} of it; run the "
-                                 "backup again", first)
+            raise ContentLacking(
+                f"the snapshot was not saved because {repository} lacks {amount} of it; run the backup again", first
+            )
 
 
 class _Spool:

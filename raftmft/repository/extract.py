@@ -66,8 +66,9 @@ class Selection(NamedTuple):
     entry: Entry | None
 
 
-def select(state: StateTrees, paths: Sequence[Names], *, versions: bool = False,
-           trash: bool = False) -> list[Selection]:
+def select(
+    state: StateTrees, paths: Sequence[Names], *, versions: bool = False, trash: bool = False
+) -> list[Selection]:
     """Looks up paths that begin with USER or :FOLDER. No path, or an empty one, selects everything.
 
     Raises ConfigError if a path does not exist.
@@ -79,28 +80,45 @@ def select(state: StateTrees, paths: Sequence[Names], *, versions: bool = False,
     for path in sorted(paths):
         tree = state.tree(path[0].decode(errors="replace"))
         if tree is None:
-            raise ConfigError(f"this snapshot has no home or shared folder {path_text(path[:1])}; write /USER/path or "
-                              "/:FOLDER/path, or choose an earlier snapshot with --as-of")
+            raise ConfigError(
+                f"this snapshot has no home or shared folder {path_text(path[:1])}; write /USER/path or "
+                "/:FOLDER/path, or choose an earlier snapshot with --as-of"
+            )
         selection = Selection(tree, path[1:], state.lookup(tree, path[1:]))
         if selection.entry is None and not any(_kept_files(state, selection, versions, trash)):
-            raise ConfigError(f"this snapshot has no {path_text(path)}; check the path, or choose an earlier snapshot "
-                              "with --as-of")
-        if outer is None or path[:len(outer)] != outer:
+            raise ConfigError(
+                f"this snapshot has no {path_text(path)}; check the path, or choose an earlier snapshot with --as-of"
+            )
+        if outer is None or path[: len(outer)] != outer:
             found.append(selection)
             outer = path
     return found
 
 
-def extract(open_repository: Callable[[], AbstractContextManager[Repository]], state: StateTrees, keys: ContentKeys,
-            selections: Sequence[Selection], to: Path, *, scratch: Path, versions: bool = False, trash: bool = False,
-            on_failure: Callable[[str], None], progress: Callable[[ExtractReport], None]) -> ExtractReport:
+def extract(
+    open_repository: Callable[[], AbstractContextManager[Repository]],
+    state: StateTrees,
+    keys: ContentKeys,
+    selections: Sequence[Selection],
+    to: Path,
+    *,
+    scratch: Path,
+    versions: bool = False,
+    trash: bool = False,
+    on_failure: Callable[[str], None],
+    progress: Callable[[ExtractReport], None],
+) -> ExtractReport:
     """Writes the selected paths below `to`. Each entry that fails is passed to `on_failure` as one line.
 
     The process may fork, so the caller must not have the repository open. Raises RaftmftError if the location becomes
     unavailable or the destination is full.
     """
-    with (_local_errors(to, scratch), closing(Destination(to)) as destination,
-          closing(sqlite3.connect(scratch / "queue.db")) as queue):
+    with (
+        _local_errors(to, scratch),
+        closing(Destination(to)) as destination,
+        closing(sqlite3.connect(scratch / "queue.db")) as queue,
+    ):
+
         @contextmanager
         def open_writer(on_progress: Callable[[int, int], None], failed: Callable[[str], None]) -> Iterator[FileWriter]:
             with _local_errors(to, scratch), open_repository() as repository:
@@ -119,8 +137,10 @@ def extract(open_repository: Callable[[], AbstractContextManager[Repository]], s
                 writer.write(_files_in(queue, shares[0]))
 
         def write_share(number: int, send: Send) -> None:
-            with (open_writer(lambda *done: send(done), send) as writer,
-                  closing(sqlite3.connect(f"{(scratch / 'queue.db').as_uri()}?immutable=1", uri=True)) as own):
+            with (
+                open_writer(lambda *done: send(done), send) as writer,
+                closing(sqlite3.connect(f"{(scratch / 'queue.db').as_uri()}?immutable=1", uri=True)) as own,
+            ):
                 writer.write(_files_in(own, shares[number]))
 
         if len(shares) > 1:
@@ -134,19 +154,29 @@ def _local_errors(to: Path, scratch: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        advice = "free space there and run the command again, which keeps the finished files" \
-            if error.errno in (errno.ENOSPC, errno.EDQUOT) else "choose another directory with --to"
+        advice = (
+            "free space there and run the command again, which keeps the finished files"
+            if error.errno in (errno.ENOSPC, errno.EDQUOT)
+            else "choose another directory with --to"
+        )
         raise RepositoryError(f"cannot write to {to}: {error.strerror}; {advice}") from None
     except sqlite3.Error as error:
-        raise RepositoryError(describe(error, f"the temporary database in {scratch}",
-                                       if_disk="set TMPDIR to a directory with more space")) from None
+        raise RepositoryError(
+            describe(error, f"the temporary database in {scratch}", if_disk="set TMPDIR to a directory with more space")
+        ) from None
 
 
 class _Extraction:
     """The steps of one extraction that its first process takes."""
 
-    def __init__(self, state: StateTrees, destination: Destination, queue: sqlite3.Connection,
-                 on_failure: Callable[[str], None], progress: Callable[[ExtractReport], None]) -> None:
+    def __init__(
+        self,
+        state: StateTrees,
+        destination: Destination,
+        queue: sqlite3.Connection,
+        on_failure: Callable[[str], None],
+        progress: Callable[[ExtractReport], None],
+    ) -> None:
         self._state, self._destination, self._queue = state, destination, queue
         self._on_failure, self._progress = on_failure, progress
         self.report = ExtractReport()
@@ -161,24 +191,30 @@ class _Extraction:
         skipped: Names | None = None
         division = self._state.division(selection.tree)
         for entry in self._state.walk(selection.entry, plain_files=False):
-            if skipped is not None and entry.path[:len(skipped)] == skipped:
+            if skipped is not None and entry.path[: len(skipped)] == skipped:
                 continue
             path = b"/".join((label, *entry.path))
             if entry.kind == FILE:
                 self._plan_hard_link(path, entry, writer)
             elif entry.kind != DIRECTORY:
                 root = division.subdirectory_around(entry.path[:-1])
-                target = confined_target(entry.path[len(root):-1], entry.target)
-                self._queue.execute("INSERT INTO symbolic_links VALUES (?, ?, ?, ?)",
-                                    (path, target, entry.atime, entry.mtime))
+                target = confined_target(entry.path[len(root) : -1], entry.target)
+                self._queue.execute(
+                    "INSERT INTO symbolic_links VALUES (?, ?, ?, ?)", (path, target, entry.atime, entry.mtime)
+                )
             elif not self._plan_directory(path, entry, writer):
                 skipped = entry.path
 
     def plan_kept(self, files: Iterable[File], writer: FileWriter) -> None:
         """Queues previous versions and entries of the trash."""
-        self._queue.executemany(f"INSERT INTO files VALUES ({_VALUES})", (
-            (*file, 0) for file in files
-            if self._make_parents(names_of(file.path)) and self._compare(file, writer) is None))
+        self._queue.executemany(
+            f"INSERT INTO files VALUES ({_VALUES})",
+            (
+                (*file, 0)
+                for file in files
+                if self._make_parents(names_of(file.path)) and self._compare(file, writer) is None
+            ),
+        )
 
     def divide(self) -> list[list[range]]:
         """Sorts the queued files into the table `ordered`. Returns the ranges of its rows that each process writes."""
@@ -200,9 +236,11 @@ class _Extraction:
 
     def write_hard_links(self, writer: FileWriter) -> None:
         """Writes each file under its first name and links the others, or copies them if linking fails."""
+
         def note(file: File) -> None:
-            self._queue.execute("INSERT OR IGNORE INTO written SELECT inode, path FROM hard_links WHERE path = ?",
-                                (file.path,))
+            self._queue.execute(
+                "INSERT OR IGNORE INTO written SELECT inode, path FROM hard_links WHERE path = ?", (file.path,)
+            )
 
         def firsts() -> Iterator[File]:
             for columns in self._queue.execute(f"SELECT {_COLUMNS} FROM hard_links WHERE rowid IN firsts"):
@@ -302,8 +340,11 @@ class _Extraction:
             found = self._destination.status(names_of(file.path))
             if found is None:
                 return None
-            if not stat.S_ISREG(found.st_mode) or found.st_size != file.size or \
-                    self._destination.digest(names_of(file.path)) != (file.digest or writer.digest_of(file)):
+            if (
+                not stat.S_ISREG(found.st_mode)
+                or found.st_size != file.size
+                or self._destination.digest(names_of(file.path)) != (file.digest or writer.digest_of(file))
+            ):
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
         except (OSError, Unreadable) as error:
             self.add_failure(failure_line(file.path, error))
@@ -315,9 +356,14 @@ class _Extraction:
 
 def _files_in(queue: sqlite3.Connection, ranges: list[range]) -> Iterator[File]:
     for rows in ranges:
-        yield from map(File._make, queue.execute(
-            "SELECT path, mode, atime, mtime, digest, f.size, depth, ids FROM ordered o "
-            "CROSS JOIN files f ON f.rowid = o.file WHERE o.rowid >= ? AND o.rowid < ?", (rows.start, rows.stop)))
+        yield from map(
+            File._make,
+            queue.execute(
+                "SELECT path, mode, atime, mtime, digest, f.size, depth, ids FROM ordered o "
+                "CROSS JOIN files f ON f.rowid = o.file WHERE o.rowid >= ? AND o.rowid < ?",
+                (rows.start, rows.stop),
+            ),
+        )
 
 
 def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: bool) -> Iterator[File]:
@@ -326,10 +372,11 @@ def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: 
         if not (trash if kept.is_trash else versions):
             continue
         names = [name if is_name(name) else b"_" for name in bytes_of(kept.path).removeprefix(b"/").split(b"/")]
-        if tuple(names[:len(selection.path)]) == selection.path:
+        if tuple(names[: len(selection.path)]) == selection.path:
             suffix = b".~%d~" % kept.version
-            names[-1] = names[-1][:MAX_NAME_BYTES - len(suffix)] + suffix
+            names[-1] = names[-1][: MAX_NAME_BYTES - len(suffix)] + suffix
             path = b"/".join([TRASH if kept.is_trash else VERSIONS, selection.tree.label.encode(), *names])
             manifest = kept.manifest
-            yield File(path, kept.mode, kept.mtime, kept.mtime, kept.digest, manifest.size, manifest.depth,
-                       manifest.ids)
+            yield File(
+                path, kept.mode, kept.mtime, kept.mtime, kept.digest, manifest.size, manifest.depth, manifest.ids
+            )

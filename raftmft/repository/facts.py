@@ -20,13 +20,18 @@ class Facts:
 
     def __init__(self, catalog: Catalog, kind: str) -> None:
         self._catalog, self._kind = catalog, kind.encode()
-        rows = catalog.use(lambda cache: cache.db.execute(
-            "SELECT number, CAST(key AS BLOB), CAST(value AS BLOB), CAST(hash AS BLOB) FROM facts WHERE kind = ?",
-            (self._kind,)).fetchall())
+        rows = catalog.use(
+            lambda cache: cache.db.execute(
+                "SELECT number, CAST(key AS BLOB), CAST(value AS BLOB), CAST(hash AS BLOB) FROM facts WHERE kind = ?",
+                (self._kind,),
+            ).fetchall()
+        )
         self._unused = {row[0] for row in rows}
         self._stored: dict[bytes, tuple[int, bytes]] = {
-            key: (number, value) for number, key, value, digest in rows
-            if key and value and digest == self._hash(key, value)}
+            key: (number, value)
+            for number, key, value, digest in rows
+            if key and value and digest == self._hash(key, value)
+        }
         self._new: dict[bytes, bytes] = {}
 
     def get(self, key: bytes) -> bytes | None:
@@ -54,8 +59,10 @@ class Facts:
         def write(cache: Cache) -> None:
             with cache.transaction():
                 cache.db.executemany("DELETE FROM facts WHERE number = ?", zip(obsolete))
-                cache.db.executemany("INSERT INTO facts VALUES (NULL, ?, ?, ?, ?)", (
-                    (self._kind, key, value, self._hash(key, value)) for key, value in self._new.items()))
+                cache.db.executemany(
+                    "INSERT INTO facts VALUES (NULL, ?, ?, ?, ?)",
+                    ((self._kind, key, value, self._hash(key, value)) for key, value in self._new.items()),
+                )
 
         self._catalog.use(write)
 

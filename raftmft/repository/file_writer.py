@@ -57,16 +57,25 @@ def failure_line(path: bytes, error: Exception) -> str:
     if isinstance(error, OSError):
         if error.errno in _FATAL:
             raise error
-        reason = "something else has this name in the destination and is not overwritten" if error.errno in _TAKEN \
+        reason = (
+            "something else has this name in the destination and is not overwritten"
+            if error.errno in _TAKEN
             else os.strerror(error.errno or 0)
+        )
     return f"{path_text(names_of(path))}: {reason}"
 
 
 class FileWriter:
     """Writes files. It calls `on_progress` with the files and bytes written since the last call."""
 
-    def __init__(self, reader: BlobReader, keys: ContentKeys, destination: Destination,
-                 on_progress: Callable[[int, int], None], on_failure: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        reader: BlobReader,
+        keys: ContentKeys,
+        destination: Destination,
+        on_progress: Callable[[int, int], None],
+        on_failure: Callable[[str], None],
+    ) -> None:
         self._reader, self._keys, self._destination = reader, keys, destination
         self._on_progress, self._on_failure = on_progress, on_failure
         self._buffer = memoryview(bytearray(MAX_STORED))
@@ -108,8 +117,9 @@ class FileWriter:
                 path, mode, atime, mtime, _, size, _, _ = file
                 stored, done = islice(stream, len(file.ids) // ID_SIZE), self._reported_bytes + self._bytes
                 try:
-                    chunks = self._only_chunk(file, next(stored)) if 0 < size <= CHUNK_SIZE \
-                        else self._chunks(file, stored)
+                    chunks = (
+                        self._only_chunk(file, next(stored)) if 0 < size <= CHUNK_SIZE else self._chunks(file, stored)
+                    )
                     self._destination.write_file(names_of(path), mode, (atime, mtime), size, chunks)
                 except (OSError, OverflowError, Unreadable) as error:
                     self._bytes = done - self._reported_bytes
@@ -178,4 +188,4 @@ def _compare(file: File, digest: blake3) -> None:
 
 
 def _each_id(ids: bytes) -> Iterable[bytes]:
-    return (ids,) if len(ids) == ID_SIZE else (ids[at:at + ID_SIZE] for at in range(0, len(ids), ID_SIZE))
+    return (ids,) if len(ids) == ID_SIZE else (ids[at : at + ID_SIZE] for at in range(0, len(ids), ID_SIZE))

@@ -32,8 +32,15 @@ class Keep:
     monthly: int = 0
 
 
-def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str], now_ms: int,
-           order: Callable[[str], Any] | None = None, doubtful: Collection[str] = ()) -> set[str]:
+def choose(
+    times_ms: Mapping[str, int],
+    keep: Keep,
+    *,
+    not_good: Collection[str],
+    now_ms: int,
+    order: Callable[[str], Any] | None = None,
+    doubtful: Collection[str] = (),
+) -> set[str]:
     """Returns the ids of the snapshots to keep, given the time of each. `order` sorts ids by age if those times cannot.
 
     The generations are filled from the good snapshots alone. One that is `not_good` is kept in addition, for as long as
@@ -44,15 +51,18 @@ def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str]
     """
     if not any(astuple(keep)):
         return set(times_ms)
-    past = sorted(((time_ms, name) for name, time_ms in times_ms.items() if time_ms <= now_ms + MAX_CLOCK_SKEW_MS),
-                  key=lambda one: order(one[1]) if order else one, reverse=True)
+    past = sorted(
+        ((time_ms, name) for name, time_ms in times_ms.items() if time_ms <= now_ms + MAX_CLOCK_SKEW_MS),
+        key=lambda one: order(one[1]) if order else one,
+        reverse=True,
+    )
     future = times_ms.keys() - {name for _, name in past}
     good = [(time_ms, name) for time_ms, name in past if name not in not_good]
     return future | _generations(good, keep, doubtful) | _generations(past, keep, doubtful).intersection(not_good)
 
 
 def _generations(newest_first: list[tuple[int, str]], keep: Keep, doubtful: Collection[str]) -> set[str]:
-    kept = {name for _, name in newest_first[:max(1, keep.last)]}
+    kept = {name for _, name in newest_first[: max(1, keep.last)]}
     for field, period_of in _PERIODS.items():
         newest: dict[Hashable, str] = {}
         newest_certain: dict[Hashable, str] = {}

@@ -62,9 +62,9 @@ class IdListWriter:
             end = last + 1 if last >= 0 else limit
             if end > len(first_bytes):
                 break
-            self._emit(data[start * ID_SIZE:end * ID_SIZE])
+            self._emit(data[start * ID_SIZE : end * ID_SIZE])
             start = end
-        self._pending = data[start * ID_SIZE:]
+        self._pending = data[start * ID_SIZE :]
 
     def finish(self) -> IdList:
         """Stores the last pieces and returns the root. Nothing may be added afterwards."""
@@ -95,6 +95,7 @@ def read_list(repository: Repository, root: IdList) -> Iterator[list[bytes]]:
         pieces = dict(repository.read_many(piece_ids))
         for piece_id in piece_ids:
             if len(pieces[piece_id]) % ID_SIZE:
-                raise ObjectDamaged(f"blob {piece_id.hex()[:16]} in {repository} is not a list of ids; choose another "
-                                    "snapshot")
+                raise ObjectDamaged(
+                    f"blob {piece_id.hex()[:16]} in {repository} is not a list of ids; choose another snapshot"
+                )
             yield from read_list(repository, IdList(root.depth - 1, pieces[piece_id]))

@@ -92,10 +92,15 @@ class Indexes:
 
         `load` must have run to its end.
         """
-        kept = {name for name in self.current if not self._cache.db.execute(
-            "SELECT 1 FROM indexes i, json_each(i.numbers) WHERE i.name = ? "
-            "AND value NOT IN (SELECT number FROM listed)",
-            (name,)).fetchone()}
+        kept = {
+            name
+            for name in self.current
+            if not self._cache.db.execute(
+                "SELECT 1 FROM indexes i, json_each(i.numbers) WHERE i.name = ? "
+                "AND value NOT IN (SELECT number FROM listed)",
+                (name,),
+            ).fetchone()
+        }
         self._store(self._uncovered(kept), self._next_sequence(), self._next_sequence())
         return [name for name in self.names if name not in kept]
 
@@ -104,11 +109,14 @@ class Indexes:
 
         Retired packs are included: if a trailer is damaged, only an index leads to the intact blobs before it.
         """
-        return dict(self._cache.db.execute(
-            f"""SELECT number, length(trailer) + {_PACK_OVERHEAD_BYTES} FROM listed JOIN trailers USING (number)
+        return dict(
+            self._cache.db.execute(
+                f"""SELECT number, length(trailer) + {_PACK_OVERHEAD_BYTES} FROM listed JOIN trailers USING (number)
                 WHERE number NOT IN (SELECT n.value FROM json_each(?) AS given
                                      CROSS JOIN indexes i ON i.name = given.value, json_each(i.numbers) AS n)""",
-            (json.dumps(list(names)),)))
+                (json.dumps(list(names)),),
+            )
+        )
 
     def _next_sequence(self) -> int:
         return next((sequence_of(name) + 1 for name in self.names if sequence_of(name) < _MAX_SEQUENCE // 2), 0)
@@ -134,8 +142,10 @@ class Indexes:
         with self._cache.transaction():
             self._cache.add(packs, is_indexed=True)
             self._cache.db.execute("DELETE FROM indexes WHERE name >= ? AND name < ?", (name[11:21], name[:10]))
-            self._cache.db.execute("INSERT OR REPLACE INTO indexes VALUES (?, ?, ?)",
-                                   (name, size, json.dumps([number_of(pack.name) for pack in packs])))
+            self._cache.db.execute(
+                "INSERT OR REPLACE INTO indexes VALUES (?, ?, ?)",
+                (name, size, json.dumps([number_of(pack.name) for pack in packs])),
+            )
         return size
 
 

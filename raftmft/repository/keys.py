@@ -56,15 +56,18 @@ class RepositoryKeys:
 
     def for_cluster(self) -> bytes:
         """Encodes everything but the private key. The result is a secret."""
-        return _CLUSTER_KEYS.pack(_CLUSTER_MAGIC, VERSION, bytes.fromhex(self.id), self.data_key, self.public_key,
-                                  self.config_digest)
+        return _CLUSTER_KEYS.pack(
+            _CLUSTER_MAGIC, VERSION, bytes.fromhex(self.id), self.data_key, self.public_key, self.config_digest
+        )
 
     @classmethod
     def from_cluster(cls, encoded: bytes) -> RepositoryKeys:
         """Decodes the result of `for_cluster`. Raises RepositoryError."""
         if len(encoded) != _CLUSTER_KEYS.size or not encoded.startswith(HEADER.pack(_CLUSTER_MAGIC, VERSION)):
-            raise RepositoryError("the stored keys of this backup target are damaged; remove the target and add it "
-                                  "again with its passphrase")
+            raise RepositoryError(
+                "the stored keys of this backup target are damaged; remove the target and add it "
+                "again with its passphrase"
+            )
         _, _, repository_id, data_key, public_key, config_digest = _CLUSTER_KEYS.unpack(encoded)
         return cls(repository_id.hex(), data_key, public_key, config_digest)
 
@@ -103,11 +106,14 @@ def exists(storage: Storage) -> bool:
 def create(storage: Storage, passphrase: str) -> RepositoryKeys:
     """Creates a repository in an empty location. Raises RepositoryError if the location contains anything."""
     if exists(storage):
-        raise RepositoryError(f"{storage} already contains a backup repository; open it with its passphrase, or choose "
-                              "another location")
+        raise RepositoryError(
+            f"{storage} already contains a backup repository; open it with its passphrase, or choose another location"
+        )
     for name, _ in storage.list(""):
-        raise RepositoryError(f"{storage} is not a backup repository and is not empty (it contains "
-                              f"{clipped(name, 80)!r}); choose an empty directory or prefix")
+        raise RepositoryError(
+            f"{storage} is not a backup repository and is not empty (it contains "
+            f"{clipped(name, 80)!r}); choose an empty directory or prefix"
+        )
     secret = os.urandom(KEY_SIZE) + X25519PrivateKey.generate().private_bytes_raw()
     config = _new_config(os.urandom(16), secret, passphrase)
     # scrypt takes long enough for another cluster to create a repository here, whose config must not be replaced.
@@ -115,8 +121,9 @@ def create(storage: Storage, passphrase: str) -> RepositoryKeys:
         for name in CONFIGS:
             storage.put(name, config)
     if any(read_config(storage, name) != config for name in CONFIGS):
-        raise RepositoryError(f"another process created a repository in {storage} at the same time; give each cluster "
-                              "its own location")
+        raise RepositoryError(
+            f"another process created a repository in {storage} at the same time; give each cluster its own location"
+        )
     return _keys_of(config, secret)
 
 
@@ -125,23 +132,27 @@ def unlock(storage: Storage, passphrase: str) -> RepositoryKeys:
     for config in _intact_configs(storage):
         if (keys := decrypted(config, passphrase)) is not None:
             return keys
-    raise WrongPassphrase(f"the passphrase is wrong for the repository in {storage}; use the backup target's current "
-                          "passphrase, or for a copy, the one that it had when it was copied")
+    raise WrongPassphrase(
+        f"the passphrase is wrong for the repository in {storage}; use the backup target's current "
+        "passphrase, or for a copy, the one that it had when it was copied"
+    )
 
 
 def check_id(storage: Storage, keys: RepositoryKeys) -> None:
     """Raises NoRepository or ObjectDamaged unless an intact config has this id. configs.py also authenticates it."""
     advice = ". If the repository is lost, remove the backup target and add it again"
     if keys.id not in map(id_in, _intact_configs(storage, advice)):
-        raise NoRepository(f"{storage} contains a different repository than the expected one ({keys.id}); check the "
-                           "location, or remove the backup target and add it again")
+        raise NoRepository(
+            f"{storage} contains a different repository than the expected one ({keys.id}); check the "
+            "location, or remove the backup target and add it again"
+        )
 
 
 def decrypted(config: bytes, passphrase: str) -> RepositoryKeys | None:
     """Returns the keys in an intact config, or None if the passphrase is wrong."""
     *_, repository_id, salt, nonce, ciphertext = _CONFIG.unpack(config)
     try:
-        associated = config[:HEADER.size] + repository_id
+        associated = config[: HEADER.size] + repository_id
         return _keys_of(config, _passphrase_cipher(passphrase, salt).decrypt(nonce, ciphertext, associated))
     except InvalidTag:
         return None
@@ -158,8 +169,11 @@ def id_in(config: bytes) -> str:
     if len(config) != _CONFIG.size:
         return ""
     magic, version, checksum, repository_id, *_ = _CONFIG.unpack(config)
-    return repository_id.hex() if (magic, version, checksum) == (
-        MAGIC, VERSION, zlib.crc32(config[_CHECKED_FROM:])) else ""
+    return (
+        repository_id.hex()
+        if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(config[_CHECKED_FROM:]))
+        else ""
+    )
 
 
 def identity_of(cluster_keys: bytes) -> bytes:
@@ -188,19 +202,25 @@ def _intact_configs(storage: Storage, if_empty: str = "") -> list[bytes]:
     """
     found = [config for name in CONFIGS if (config := read_config(storage, name)) is not None]
     if not found:
-        raise NoRepository(f"{storage} contains no backup repository; check the location, and that it is mounted"
-                           + if_empty)
+        raise NoRepository(
+            f"{storage} contains no backup repository; check the location, and that it is mounted" + if_empty
+        )
     if intact := list(filter(id_in, found)):
         return list(dict.fromkeys(intact))
-    versions = {HEADER.unpack_from(config)[1] for config in found
-                if len(config) >= HEADER.size and config.startswith(MAGIC)}
+    versions = {
+        HEADER.unpack_from(config)[1] for config in found if len(config) >= HEADER.size and config.startswith(MAGIC)
+    }
     if not versions:
         raise NoRepository(f"the config in {storage} is not that of a raftmft backup repository; check the location")
     if VERSION not in versions:
-        raise ObjectDamaged(f"{storage} has repository format {max(versions)}, but this version supports format "
-                            f"{VERSION}: use the version that wrote it")
-    raise ObjectDamaged(f"config and config.copy in {storage} are both damaged or missing; restore one of them from a "
-                        "copy of the repository")
+        raise ObjectDamaged(
+            f"{storage} has repository format {max(versions)}, but this version supports format "
+            f"{VERSION}: use the version that wrote it"
+        )
+    raise ObjectDamaged(
+        f"config and config.copy in {storage} are both damaged or missing; restore one of them from a "
+        "copy of the repository"
+    )
 
 
 def _new_config(repository_id: bytes, secret: bytes, passphrase: str) -> bytes:

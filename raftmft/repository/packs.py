@@ -93,8 +93,11 @@ def is_consistent(pack: Pack) -> bool:
     if not _PATH.fullmatch(path_of(pack.name)) or len(pack.trailer) % ENTRY.size or pack.size > MAX_PACK_BYTES:
         return False
     lengths = [length for _, length, _ in ENTRY.iter_unpack(pack.trailer)]
-    return (0 < len(lengths) <= MAX_PACK_BLOBS and max(lengths) <= MAX_BLOB_BYTES + TAG_SIZE
-            and pack.size == HEADER.size + sum(lengths) + len(pack.trailer) + TAG_SIZE + _LENGTH_SIZE)
+    return (
+        0 < len(lengths) <= MAX_PACK_BLOBS
+        and max(lengths) <= MAX_BLOB_BYTES + TAG_SIZE
+        and pack.size == HEADER.size + sum(lengths) + len(pack.trailer) + TAG_SIZE + _LENGTH_SIZE
+    )
 
 
 def build(keys: RepositoryKeys, blobs: Iterable[tuple[bytes, Buffer]], *, compress: bool) -> tuple[Pack, bytearray]:
@@ -154,12 +157,13 @@ def is_intact(keys: RepositoryKeys, pack: Pack, data: bytes) -> bool:
     cipher, view = keys.cipher(path_of(pack.name)), memoryview(data)
     length = len(pack.trailer) + TAG_SIZE
     start = pack.size - length - _LENGTH_SIZE
-    if len(data) != pack.size or view[:HEADER.size] != PACK_HEADER or int.from_bytes(view[-_LENGTH_SIZE:]) != length:
+    if len(data) != pack.size or view[: HEADER.size] != PACK_HEADER or int.from_bytes(view[-_LENGTH_SIZE:]) != length:
         return False
     try:
         trailer = cipher.decrypt(start.to_bytes(NONCE_SIZE), view[start:-_LENGTH_SIZE], PACK_HEADER)
     except InvalidTag:
         return False
     return trailer == pack.trailer and all(
-        open_blob(cipher, place, view[place.offset:place.offset + place.length]) is not None
-        for place in places_in(pack))
+        open_blob(cipher, place, view[place.offset : place.offset + place.length]) is not None
+        for place in places_in(pack)
+    )

@@ -63,7 +63,7 @@ def _run_child(work: Callable[[int, Send], None], number: int, pipe: int) -> NoR
         data = encode((error, value))
         try:
             while data:
-                data = data[os.write(pipe, data):]
+                data = data[os.write(pipe, data) :]
         except BrokenPipeError:  # the parent has gone
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
             sys.exit()

@@ -101,10 +101,21 @@ class PruneReport:
         self.freed_bytes += earlier.freed_bytes
 
 
-def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = (), dry_run: bool = False,
-          fence: Callable[[], None] = lambda: None, progress: Progress = no_progress, forget: Collection[str] = (),
-          cluster_id: str | None = None, now_ms: int | None = None, incremental: bool = False,
-          ancestors: Mapping[str, int] | None = None, forget_diverged: bool = False) -> PruneReport:
+def prune(
+    repository: Repository,
+    keep: Keep,
+    *,
+    protected: Collection[str] = (),
+    dry_run: bool = False,
+    fence: Callable[[], None] = lambda: None,
+    progress: Progress = no_progress,
+    forget: Collection[str] = (),
+    cluster_id: str | None = None,
+    now_ms: int | None = None,
+    incremental: bool = False,
+    ancestors: Mapping[str, int] | None = None,
+    forget_diverged: bool = False,
+) -> PruneReport:
     """Removes the snapshots that `keep` does not keep and those in `forget`, but never those in `protected`.
 
     `fence` is called before each round of deletions, and raises if this process is not the only one at work. If
@@ -116,8 +127,10 @@ def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = ()
     `forget_diverged`.
     """
     if repository.append_only:
-        raise RepositoryError(f"{repository} is append-only, so nothing is deleted from it; to prune it, turn "
-                              "append-only off after its objects' locks have expired")
+        raise RepositoryError(
+            f"{repository} is append-only, so nothing is deleted from it; to prune it, turn "
+            "append-only off after its objects' locks have expired"
+        )
     repository.check_identity()
     if cluster_id is not None:
         repository.check_owner(cluster_id)
@@ -155,8 +168,9 @@ def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = ()
 class _Prune:
     """The steps of one prune."""
 
-    def __init__(self, repository: Repository, fence: Callable[[], None], progress: Progress,
-                 report: PruneReport) -> None:
+    def __init__(
+        self, repository: Repository, fence: Callable[[], None], progress: Progress, report: PruneReport
+    ) -> None:
         self._repository, self._fence, self._progress, self.report = repository, fence, progress, report
         self._owner = repository.owner()
         # Snapshots are listed before packs, so that all of their packs are seen.
@@ -164,17 +178,27 @@ class _Prune:
         self._seen = set(self._ids)
         self._usage = Usage(repository)
         self._usage.rows("CREATE TABLE work.settled (number INTEGER PRIMARY KEY)")
-        self._obsolete_records = [name for (name,) in self._usage.rows(
-            "SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")]
+        self._obsolete_records = [
+            name for (name,) in self._usage.rows("SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")
+        ]
         self._damaged: set[str] = set()
 
-    def select(self, keep: Keep, protected: Collection[str], forget: Collection[str], now_ms: int,
-               history: History | None, forget_diverged: bool) -> None:
+    def select(
+        self,
+        keep: Keep,
+        protected: Collection[str],
+        forget: Collection[str],
+        now_ms: int,
+        history: History | None,
+        forget_diverged: bool,
+    ) -> None:
         """Decides which snapshots are kept, and marks what they need."""
         forgotten = {matching_id(self._repository, self._ids, given) for given in forget}
         if in_use := forgotten.intersection(protected):
-            raise RepositoryError(f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
-                                  "backup, or when the restore from it has finished")
+            raise RepositoryError(
+                f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
+                "backup, or when the restore from it has finished"
+            )
         times_ms, ranks, not_good, diverged = {}, {}, set(), self.report.diverged
         is_own_time = False
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
@@ -210,8 +234,9 @@ class _Prune:
             raise NoSnapshot(f"no good snapshot would remain in {self._repository}; run a backup first")
         self._damaged &= kept
         if self._damaged:
-            self.report.problems.append(f"data is lost in {counted(len(self._damaged), 'kept snapshot')}; run raftmft "
-                                        "backup verify for details")
+            self.report.problems.append(
+                f"data is lost in {counted(len(self._damaged), 'kept snapshot')}; run raftmft backup verify for details"
+            )
         self.report.kept = sorted(kept)
         self.report.removed = sorted((times_ms.keys() | forgotten) - kept)
 
@@ -243,31 +268,43 @@ class _Prune:
         unreadable: list[str] = []
         for done, batch in enumerate(batches(names, STEP_SNAPSHOTS)):
             self._progress("finding used data", done * STEP_SNAPSHOTS, len(names))
-            readable = {name: found for name, found in read_snapshots(self._repository, batch)
-                        if isinstance(found, Snapshot)}
+            readable = {
+                name: found for name, found in read_snapshots(self._repository, batch) if isinstance(found, Snapshot)
+            }
             unreadable += [name for name in batch if name not in readable]
             self._usage.add(readable.values())
         if unreadable := unreadable + self._usage.unreadable():
             if not self.report.dry_run:
                 self._retire_suspects()
             others = f" and {counted(len(unreadable) - 1, 'other')}" if len(unreadable) > 1 else ""
-            raise RepositoryError(f"no data was deleted from {self._repository} because snapshot {unreadable[0]}"
-                                  f"{others} cannot be read; run raftmft backup verify, and remove what is lost with "
-                                  "raftmft backup prune --forget")
+            raise RepositoryError(
+                f"no data was deleted from {self._repository} because snapshot {unreadable[0]}"
+                f"{others} cannot be read; run raftmft backup verify, and remove what is lost with "
+                "raftmft backup prune --forget"
+            )
 
     def _plan(self) -> tuple[dict[str, tuple[int, int]], dict[str, tuple[int, int]]]:
         """Returns the packs to delete and those to repack, each with its size and its used bytes."""
+
         def planned(condition: str) -> dict[str, tuple[int, int]]:
-            return {name: (size, used) for name, size, used in self._usage.rows(
-                f"SELECT name, size, used FROM plan WHERE {condition} ORDER BY 1.0 * used / size")}
+            return {
+                name: (size, used)
+                for name, size, used in self._usage.rows(
+                    f"SELECT name, size, used FROM plan WHERE {condition} ORDER BY 1.0 * used / size"
+                )
+            }
 
         self._repository.catalog.use(lambda cache: cache.db.executescript(_PLAN))
         self.report.stored_bytes = int(self._usage.rows("SELECT total(size) FROM listed")[0][0])
         unused = planned("blobs = 0")
         if not self._damaged:
             # Without a trailer, a pack's content is unknown. It may be what a damaged snapshot lacks.
-            unused |= {name: (size, 0) for name, size in self._usage.rows(
-                "SELECT name, size FROM listed WHERE name IN retired AND number NOT IN (SELECT number FROM packs)")}
+            unused |= {
+                name: (size, 0)
+                for name, size in self._usage.rows(
+                    "SELECT name, size FROM listed WHERE name IN retired AND number NOT IN (SELECT number FROM packs)"
+                )
+            }
         wasteful = planned(f"blobs > 0 AND (NOT is_usable OR used < size * {MIN_USED_SHARE})")
         tiny = planned(f"blobs BETWEEN 1 AND {TINY_PACK_BLOBS} AND size < {TINY_PACK_BYTES}")
         return unused, wasteful | tiny if len(tiny) >= MIN_TINY_PACKS else wasteful
@@ -276,14 +313,16 @@ class _Prune:
         names, done, size = list(planned), 0, FIRST_ROUND_PACKS
         while done < len(names):
             self._progress(phase, done, len(names))
-            yield names[done:done + size]
+            yield names[done : done + size]
             done, size = done + size, size * ROUND_GROWTH
 
     def _confirm(self) -> None:
         self._fence()
         if self._repository.owner() != self._owner:
-            raise NotOwner(f"the prune stopped because another cluster has claimed {self._repository}; give each "
-                           "cluster its own location")
+            raise NotOwner(
+                f"the prune stopped because another cluster has claimed {self._repository}; give each "
+                "cluster its own location"
+            )
 
     def _delete_snapshots(self) -> None:
         for done, batch in enumerate(batches(self.report.removed, STEP_SNAPSHOTS)):
@@ -293,12 +332,18 @@ class _Prune:
 
     def _copy_needed(self, names: list[str]) -> None:
         """Copies the used blobs of these packs. A blob that cannot be read keeps its pack from being deleted."""
+
         def chosen() -> Iterator[packs.Place]:
             for done, name in enumerate(names):
                 self._progress("copying used data", done, len(names))
-                yield from map(packs.Place._make, self._usage.rows(
-                    "SELECT ?, offset, length, encoding, id FROM chosen WHERE pack = ? ORDER BY offset", name,
-                    number_of(name)))
+                yield from map(
+                    packs.Place._make,
+                    self._usage.rows(
+                        "SELECT ?, offset, length, encoding, id FROM chosen WHERE pack = ? ORDER BY offset",
+                        name,
+                        number_of(name),
+                    ),
+                )
 
         # Compressed blobs belong to the state, which changes at a different rate than content does.
         plain, compressed = (PackBuffer(self._repository, compress=each) for each in (False, True))
@@ -319,8 +364,9 @@ class _Prune:
 
     def _delete_packs(self, sizes: dict[str, int]) -> int:
         """Retires these packs and deletes those that nothing needs. Returns how many it deleted."""
-        self._repository.retire([name for name in sizes
-                                 if not self._usage.rows("SELECT 1 FROM retired WHERE name = ?", name)], "pruned")
+        self._repository.retire(
+            [name for name in sizes if not self._usage.rows("SELECT 1 FROM retired WHERE name = ?", name)], "pruned"
+        )
         self._confirm()
         new = [name for name in snapshot_ids(self._repository) if name not in self._seen]
         self._repository.refresh()
@@ -330,11 +376,15 @@ class _Prune:
         deletable = self._deletable(sizes)
         for name in sorted(sizes.keys() - deletable):
             if len(self.report.problems) < MAX_PROBLEMS:
-                self.report.problems.append(f"{packs.path_of(name)} was kept because it has data that is needed and "
-                                            "was not copied; run raftmft backup verify")
+                self.report.problems.append(
+                    f"{packs.path_of(name)} was kept because it has data that is needed and "
+                    "was not copied; run raftmft backup verify"
+                )
         self._repository.delete(map(packs.path_of, deletable))
-        self._usage.rows("DELETE FROM listed WHERE number IN (SELECT value FROM json_each(?))",
-                         json.dumps([number_of(name) for name in deletable]))
+        self._usage.rows(
+            "DELETE FROM listed WHERE number IN (SELECT value FROM json_each(?))",
+            json.dumps([number_of(name) for name in deletable]),
+        )
         self.report.packs_deleted += len(deletable)
         self.report.freed_bytes += sum(sizes[name] for name in deletable)
         return len(deletable)
@@ -353,11 +403,16 @@ class _Prune:
             self.report.problems.append(f"{line}; run a backup, which sends again what the cluster still has")
 
     def _deletable(self, names: Collection[str]) -> list[str]:
-        return [name for name in names if not self._usage.rows("SELECT 1 FROM packs WHERE number = ?", number_of(name))
-                or not self._repository.catalog.use(partial(_has_only_copy, name))]
+        return [
+            name
+            for name in names
+            if not self._usage.rows("SELECT 1 FROM packs WHERE number = ?", number_of(name))
+            or not self._repository.catalog.use(partial(_has_only_copy, name))
+        ]
 
     def _clean_up(self) -> None:
         """Removes deleted packs from the indexes, and then the records of the packs that earlier prunes deleted."""
+
         def clean(cache: Cache) -> list[str]:
             indexes = Indexes(self._repository.records, cache)
             indexes.load()
@@ -386,11 +441,17 @@ class _IncrementalPrune(_Prune):
         usage = self._usage
         self._progress("finding used data", 0, len(names))
         snapshots = [found for _, found in read_snapshots(self._repository, names) if isinstance(found, Snapshot)]
-        if len(snapshots) < len(names) or any(snapshot.missing for snapshot in snapshots) or usage.rows(
-                "SELECT 1 FROM listed WHERE number NOT IN usable"):
+        if (
+            len(snapshots) < len(names)
+            or any(snapshot.missing for snapshot in snapshots)
+            or usage.rows("SELECT 1 FROM listed WHERE number NOT IN usable")
+        ):
             raise RepositoryError("a snapshot or a pack is not intact")
-        tiny = usage.rows("SELECT number FROM listed CROSS JOIN trailers USING (number) WHERE size < ? "
-                          "AND length(trailer) <= ?", TINY_PACK_BYTES, TINY_PACK_BLOBS * packs.ENTRY.size)
+        tiny = usage.rows(
+            "SELECT number FROM listed CROSS JOIN trailers USING (number) WHERE size < ? AND length(trailer) <= ?",
+            TINY_PACK_BYTES,
+            TINY_PACK_BLOBS * packs.ENTRY.size,
+        )
         self._scope = Scope(self._repository, usage)
         self._scope.mark(snapshots, {number for (number,) in tiny})
         usage.rows("INSERT INTO settled SELECT value FROM json_each(?)", json.dumps(list(self._scope.settled)))
@@ -418,7 +479,11 @@ def _usable_copies(name: str, cache: Cache) -> list[packs.Place]:
 
 def _has_only_copy(name: str, cache: Cache) -> bool:
     """Returns whether a retired pack contains a needed blob that is in no usable pack."""
-    return cache.db.execute(
-        f"""{EACH_ID} SELECT 1 FROM wanted w CROSS JOIN needed USING (id) WHERE NOT EXISTS
+    return (
+        cache.db.execute(
+            f"""{EACH_ID} SELECT 1 FROM wanted w CROSS JOIN needed USING (id) WHERE NOT EXISTS
             (SELECT 1 FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id AND u.number != ?2)""",
-        (_ids_in(name, cache), number_of(name))).fetchone() is not None
+            (_ids_in(name, cache), number_of(name)),
+        ).fetchone()
+        is not None
+    )

@@ -38,8 +38,9 @@ class Scope:
 
     def mark(self, snapshots: Iterable[Snapshot], unsettled: set[int]) -> None:
         """Must be called once, with all kept snapshots. Raises RepositoryError if a list cannot be read."""
-        self._find_nodes([root for each in snapshots
-                          for root in (each.state_list, each.content_list, each.missing_list)])
+        self._find_nodes(
+            [root for each in snapshots for root in (each.state_list, each.content_list, each.missing_list)]
+        )
         known = self._facts.all()
         if known.pop(_ALL_NODES, None) != _hash_of(known):
             known = {}
@@ -62,16 +63,24 @@ class Scope:
     def check(self) -> None:
         """Raises RepositoryError if a settled pack is no longer usable, because others may have the only copies."""
         if not self.settled <= self._repository.catalog.use(Cache.usable):
-            raise RepositoryError(f"the prune stopped because packs in {self._repository} were retired or lost while "
-                                  "it ran; run raftmft backup verify")
+            raise RepositoryError(
+                f"the prune stopped because packs in {self._repository} were retired or lost while "
+                "it ran; run raftmft backup verify"
+            )
 
     def save(self) -> None:
         """Records the facts for the next prune, once this one has deleted everything that it planned to."""
+
         def locate(cache: Cache) -> None:
             for key, ids in cache.db.execute("SELECT key, ids FROM marked"):
-                packs = [pack for (pack,) in cache.db.execute(
-                    f"{EACH_ID} SELECT DISTINCT b.pack FROM wanted w LEFT JOIN blobs b ON b.id = w.id "
-                    "AND +b.pack IN usable", (ids,))]
+                packs = [
+                    pack
+                    for (pack,) in cache.db.execute(
+                        f"{EACH_ID} SELECT DISTINCT b.pack FROM wanted w LEFT JOIN blobs b ON b.id = w.id "
+                        "AND +b.pack IN usable",
+                        (ids,),
+                    )
+                ]
                 if None not in packs and blake3(ids).digest() == key:
                     self._facts.put(key, encode_packs(packs))
 

@@ -52,8 +52,13 @@ class BlobReader:
                 if not unread or not self._may_have_moved(unread):
                     break
                 self._catalog.refresh()
-                unread.update({blob_id: self._unavailable(blob_id) for blob_id, error in unread.items()
-                               if error is None or isinstance(error, ObjectMissing)})
+                unread.update(
+                    {
+                        blob_id: self._unavailable(blob_id)
+                        for blob_id, error in unread.items()
+                        if error is None or isinstance(error, ObjectMissing)
+                    }
+                )
                 yield from self._read_copies(unread, tried)
             if unread:
                 # A location that is unmounted or down must not be reported as lost data.
@@ -69,8 +74,9 @@ class BlobReader:
                     raise error
                 on_error(blob_id, error)
 
-    def read_in_order(self, ids: Iterable[bytes],
-                      known: dict[bytes, Place] | None = None) -> Generator[bytes | RaftmftError, None, None]:
+    def read_in_order(
+        self, ids: Iterable[bytes], known: dict[bytes, Place] | None = None
+    ) -> Generator[bytes | RaftmftError, None, None]:
         """Yields the content of each blob in the given order, or the reason why it cannot be read.
 
         Neighbors in a pack are read with one request. `known` is a result of `best_places`, which is then not
@@ -104,8 +110,9 @@ class BlobReader:
             self._suspects.update(place.pack for place, content in results if not isinstance(content, bytes))
             yield from results
 
-    def _other_copy(self, blob_id: bytes, failed: Place | None, error: RaftmftError,
-                    gone: set[str]) -> bytes | RaftmftError:
+    def _other_copy(
+        self, blob_id: bytes, failed: Place | None, error: RaftmftError, gone: set[str]
+    ) -> bytes | RaftmftError:
         """Tries the remaining copies. The target is listed again once for each pack that a prune may have moved."""
         pack = "" if failed is None else failed.pack
         if (failed is None or isinstance(error, ObjectMissing)) and pack not in gone:
@@ -116,8 +123,9 @@ class BlobReader:
             return content
         return self._unavailable(blob_id) if isinstance(error, ObjectMissing) else error
 
-    def _read_copies(self, unread: dict[bytes, RaftmftError | None],
-                     tried: set[Place]) -> Iterator[tuple[bytes, bytes]]:
+    def _read_copies(
+        self, unread: dict[bytes, RaftmftError | None], tried: set[Place]
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Tries each copy that is not in `tried`. Removes blobs from `unread`, or records their errors there."""
         while unread:
             places = self._catalog.use(lambda cache: cache.places(list(unread)))
@@ -135,15 +143,16 @@ class BlobReader:
     def _read_range(self, rehash: bool, places: list[Place]) -> list[Result]:
         path, start = path_of(places[0].pack), places[0].offset
         try:
-            data = memoryview(read_object(self._storage, self._keys, path, start,
-                                          places[-1].offset + places[-1].length - start))
+            data = memoryview(
+                read_object(self._storage, self._keys, path, start, places[-1].offset + places[-1].length - start)
+            )
         except StorageError as error:
             return [(place, error) for place in places]
         cipher = self._keys.cipher(path)
         results: list[Result] = []
         for place in places:
             at = place.offset - start
-            content = open_blob(cipher, place, data[at:at + place.length], rehash=rehash)
+            content = open_blob(cipher, place, data[at : at + place.length], rehash=rehash)
             results.append((place, self._damaged(path) if content is None else content))
         return results
 
@@ -156,7 +165,8 @@ class BlobReader:
 
     def _unavailable(self, blob_id: bytes) -> RaftmftError:
         return self._catalog.refusal or BlobUnavailable(
-            f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; {_ADVICE}")
+            f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; {_ADVICE}"
+        )
 
 
 def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:

@@ -1,6 +1,6 @@
 """Reads and writes records: the objects that consist of one encrypted msgpack value.
 
-    record   8 B magic | u32 version | 12 B nonce | AES-256-GCM of the value, with magic and version as associated data
+record   8 B magic | u32 version | 12 B nonce | AES-256-GCM of the value, with magic and version as associated data
 """
 
 from __future__ import annotations
@@ -71,10 +71,14 @@ class Records:
         if len(data) >= _BODY_AT + TAG_SIZE:
             magic, version = HEADER.unpack_from(data)
             if magic == kind.magic and version != VERSION:
-                raise ObjectDamaged(f"{path} in {self._storage} is damaged or has format {version}, but this version "
-                                    f"supports format {VERSION}")
+                raise ObjectDamaged(
+                    f"{path} in {self._storage} is damaged or has format {version}, but this version "
+                    f"supports format {VERSION}"
+                )
             try:
-                body = self._keys.cipher(path).decrypt(data[HEADER.size:_BODY_AT], data[_BODY_AT:], data[:HEADER.size])
+                body = self._keys.cipher(path).decrypt(
+                    data[HEADER.size : _BODY_AT], data[_BODY_AT:], data[: HEADER.size]
+                )
                 if magic == kind.magic:
                     return decode(unpack(body))
             except (InvalidTag, *NONSENSE):

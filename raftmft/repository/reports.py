@@ -21,9 +21,13 @@ MAX_LISTED_IDS, MAX_DIVERGED = 200, 20
 MAX_PROBLEMS, MAX_PROBLEM_CHARS = 30, 600
 
 
-def listing(repository: Repository, newest: int, damaged: Collection[str] = (),
-            history: History | None = None,
-            check: Callable[[list[Snapshot]], set[str]] | None = None) -> dict[str, Any]:
+def listing(
+    repository: Repository,
+    newest: int,
+    damaged: Collection[str] = (),
+    history: History | None = None,
+    check: Callable[[list[Snapshot]], set[str]] | None = None,
+) -> dict[str, Any]:
     """Describes the `newest` snapshots, oldest first. `damaged` are the ids that a verification has reported.
 
     `history` is that of the cluster that prunes. By default, it is taken from the owner's snapshots. `check`
@@ -33,8 +37,11 @@ def listing(repository: Repository, newest: int, damaged: Collection[str] = (),
     snapshots, problems = list_snapshots(repository, newest=newest)
     damaged = {*damaged, *(check(snapshots) if check and snapshots else ())}
     history = history or _owners_history(repository, snapshots)
-    return {"snapshots": [_described(snapshot, damaged, history) for snapshot in snapshots],
-            "total": len(snapshot_ids(repository)), "problems": bounded(problems)}
+    return {
+        "snapshots": [_described(snapshot, damaged, history) for snapshot in snapshots],
+        "total": len(snapshot_ids(repository)),
+        "problems": bounded(problems),
+    }
 
 
 def of_prune(report: PruneReport) -> dict[str, Any]:
@@ -43,17 +50,24 @@ def of_prune(report: PruneReport) -> dict[str, Any]:
     `diverged_snapshots` lists the newest diverged snapshots, which are kept.
     """
     diverged = [{"id": name, "reason": reason} for name, reason in sorted(report.diverged.items())[-MAX_DIVERGED:]]
-    return asdict(report) | {"kept": len(report.kept), "removed": len(report.removed),
-                             "removed_snapshots": report.removed[-MAX_LISTED_IDS:],
-                             "diverged": len(report.diverged), "diverged_snapshots": diverged,
-                             "problems": bounded(report.problems)}
+    return asdict(report) | {
+        "kept": len(report.kept),
+        "removed": len(report.removed),
+        "removed_snapshots": report.removed[-MAX_LISTED_IDS:],
+        "diverged": len(report.diverged),
+        "diverged_snapshots": diverged,
+        "problems": bounded(report.problems),
+    }
 
 
 def of_verification(report: VerifyReport) -> dict[str, Any]:
     """Describes a verification. `affected_snapshots` has the ids of the newest damaged snapshots."""
-    return asdict(report) | {"affected": len(report.affected), "incomplete": len(report.incomplete),
-                             "affected_snapshots": report.affected[-MAX_LISTED_IDS:],
-                             "problems": bounded(report.problems)}
+    return asdict(report) | {
+        "affected": len(report.affected),
+        "incomplete": len(report.incomplete),
+        "affected_snapshots": report.affected[-MAX_LISTED_IDS:],
+        "problems": bounded(report.problems),
+    }
 
 
 def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> History | None:
@@ -61,18 +75,30 @@ def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> Histor
         owner = repository.owner()
     except ObjectDamaged:
         return None
-    return next((history_of(one) for one in reversed(snapshots) if owner and one.info.cluster_id == owner.cluster_id),
-                None)
+    return next(
+        (history_of(one) for one in reversed(snapshots) if owner and one.info.cluster_id == owner.cluster_id), None
+    )
 
 
 def _described(snapshot: Snapshot, damaged: Collection[str], history: History | None) -> dict[str, Any]:
     info = snapshot.info
     state = "damaged" if snapshot.id in damaged else "incomplete" if snapshot.missing else "good"
-    return {"id": snapshot.id, "time": iso(info.time_ms), "state": state, "cluster": info.cluster,
-            "cluster_id": info.cluster_id, "index": info.index, "users": info.users, "files": info.files,
-            "file_bytes": info.file_bytes, "audit_records": info.audit_records, "audit_head": info.audit_head,
-            "missing_chunks": snapshot.missing, "lost_chunks": snapshot.lost,
-            "diverged": history.divergence(snapshot) if history else ""}
+    return {
+        "id": snapshot.id,
+        "time": iso(info.time_ms),
+        "state": state,
+        "cluster": info.cluster,
+        "cluster_id": info.cluster_id,
+        "index": info.index,
+        "users": info.users,
+        "files": info.files,
+        "file_bytes": info.file_bytes,
+        "audit_records": info.audit_records,
+        "audit_head": info.audit_head,
+        "missing_chunks": snapshot.missing,
+        "lost_chunks": snapshot.lost,
+        "diverged": history.divergence(snapshot) if history else "",
+    }
 
 
 def bounded(problems: list[str]) -> list[str]:

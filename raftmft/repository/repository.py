@@ -46,8 +46,15 @@ class Repository:
     nothing is ever deleted. The constructor performs no I/O, and the caller closes `storage`.
     """
 
-    def __init__(self, storage: Storage, keys: RepositoryKeys, cache: Path | None = None, *,
-                 append_only: bool = False, _is_temporary: bool = False) -> None:
+    def __init__(
+        self,
+        storage: Storage,
+        keys: RepositoryKeys,
+        cache: Path | None = None,
+        *,
+        append_only: bool = False,
+        _is_temporary: bool = False,
+    ) -> None:
         self.storage, self.keys, self.append_only = storage, keys, append_only
         self.cache_directory = cache
         self.records = Records(storage, keys)
@@ -59,8 +66,9 @@ class Repository:
 
     def uncached(self) -> Repository:
         """Opens the repository again with an empty temporary cache, for work that must rely only on the target."""
-        return Repository(self.storage, self.keys, self.cache_directory, append_only=self.append_only,
-                          _is_temporary=True)
+        return Repository(
+            self.storage, self.keys, self.cache_directory, append_only=self.append_only, _is_temporary=True
+        )
 
     def check_identity(self) -> None:
         """Raises NoRepository if the location is empty (not mounted, for example) or has another repository."""
@@ -72,21 +80,26 @@ class Repository:
         try:
             return None if name is None else self.records.read(OWNER, name, decode_owner)
         except ObjectDamaged as error:
-            raise ObjectDamaged(f"{error}, so the repository's owner is unknown; if no other cluster uses it, run "
-                                "raftmft backup target set with --take-over") from None
+            raise ObjectDamaged(
+                f"{error}, so the repository's owner is unknown; if no other cluster uses it, run "
+                "raftmft backup target set with --take-over"
+            ) from None
 
     def check_owner(self, cluster_id: str) -> None:
         """Raises NotOwner if another cluster has claimed the repository."""
         owner = self.owner()
         if owner is not None and owner.cluster_id != cluster_id:
-            raise NotOwner(f"{self} belongs to the cluster {clipped(owner.cluster, 64)!r} with id "
-                           f"{clipped(owner.cluster_id, 64)}; give each cluster its own location")
+            raise NotOwner(
+                f"{self} belongs to the cluster {clipped(owner.cluster, 64)!r} with id "
+                f"{clipped(owner.cluster_id, 64)}; give each cluster its own location"
+            )
 
     def claim(self, cluster: str, cluster_id: str) -> None:
         """Makes this cluster the owner. Raises NotOwner if a simultaneous claim by another cluster wins."""
         generation = int(max(self.records.names(OWNER), default="0")[:10]) + 1
-        self.records.write(OWNER, self._claim_name(generation, cluster_id),
-                           {"cluster": cluster, "cluster_id": cluster_id})
+        self.records.write(
+            OWNER, self._claim_name(generation, cluster_id), {"cluster": cluster, "cluster_id": cluster_id}
+        )
         self.check_owner(cluster_id)
 
     def has_claimed_last(self, cluster_id: str) -> bool:
@@ -134,6 +147,7 @@ class Repository:
 
     def write_index(self) -> None:
         """Writes an index for the packs that are in none, and merges small indexes into it."""
+
         def write(cache: Cache) -> list[str]:
             if not cache.db.execute("SELECT 1 FROM usable JOIN packs USING (number) WHERE NOT is_indexed").fetchone():
                 return []

@@ -82,6 +82,7 @@ class PackCheck:
 
     def is_intact(self, blobs: IdList) -> bool:
         """Reads the blobs of a list, and returns whether all are intact. No blob is read twice."""
+
         def lost(block_id: bytes, error: RaftmftError) -> None:
             raise_if_request_failed(error)
             self._lost_blocks.add(block_id)
@@ -116,9 +117,13 @@ class PackCheck:
                 return listed[0], f"cannot be read ({error.reason})"
             return listed[0], "" if pack else "is truncated or damaged"
 
-        needed = [row for row in self._usage.rows(
-            "SELECT name, size FROM listed WHERE number IN (SELECT pack FROM needed CROSS JOIN blobs USING (id))")
-            if row[0] not in self._probed]
+        needed = [
+            row
+            for row in self._usage.rows(
+                "SELECT name, size FROM listed WHERE number IN (SELECT pack FROM needed CROSS JOIN blobs USING (id))"
+            )
+            if row[0] not in self._probed
+        ]
         for done, (name, damage) in enumerate(in_parallel(probe, needed, PROBES_AT_ONCE), 1):
             self._progress("checking packs", done, len(needed))
             self._probed.add(name)

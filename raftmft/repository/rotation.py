@@ -32,6 +32,7 @@ def read_essential(repository: Repository, new: Iterable[bytes], reused: Sequenc
 
     Returns where the next run starts. Packs that fail become suspects of the repository's reader.
     """
+
     def copies(ids: list[bytes]) -> list[Place]:
         return repository.catalog.use(partial(Cache.places, ids=ids, only_usable=True))
 
@@ -67,8 +68,15 @@ class Share:
     error: str = ""
 
 
-def read_share(repository: Repository, since_ms: int, now_ms: int, period_ms: int, *,
-               may_continue: Callable[[], bool] = lambda: True, progress: Progress = no_progress) -> Share:
+def read_share(
+    repository: Repository,
+    since_ms: int,
+    now_ms: int,
+    period_ms: int,
+    *,
+    may_continue: Callable[[], bool] = lambda: True,
+    progress: Progress = no_progress,
+) -> Share:
     """Reads the snapshots and usable packs that have become due since `since_ms`, the longest due first, and each once.
 
     It stops early, after at least one pack, if `may_continue` says so or the location fails.
@@ -80,14 +88,16 @@ def read_share(repository: Repository, since_ms: int, now_ms: int, period_ms: in
         moment_ms = int(random_digits[:_POSITION_DIGITS], 16) * period_ms >> 4 * _POSITION_DIGITS
         return since_ms + (moment_ms - since_ms) % period_ms
 
-    names = repository.catalog.use(lambda cache: cache.db.execute(
-        "SELECT name FROM listed WHERE number IN usable").fetchall())
+    names = repository.catalog.use(
+        lambda cache: cache.db.execute("SELECT name FROM listed WHERE number IN usable").fetchall()
+    )
     due = sorted((name for (name,) in names if due_ms(name) < now_ms), key=due_ms)
     share = Share(since_ms)
     try:
         snapshots = [name for name in snapshot_ids(repository) if due_ms(name.partition("-")[2]) < now_ms]
-        share.unreadable = [name for name, found in read_snapshots(repository, snapshots)
-                            if not isinstance(found, Snapshot)]
+        share.unreadable = [
+            name for name, found in read_snapshots(repository, snapshots) if not isinstance(found, Snapshot)
+        ]
         for done, (pack, found) in enumerate(damage.examine(repository, due), 1):
             share.read_bytes += pack.size
             if found:

@@ -104,6 +104,7 @@ def read_snapshot(repository: Repository, snapshot_id: str) -> Snapshot:
 
 def read_snapshots(repository: Repository, ids: Iterable[str]) -> Iterator[tuple[str, Snapshot | ObjectDamaged]]:
     """Yields each id with its snapshot or its damage, in order. Snapshots that have been deleted are omitted."""
+
     def read(snapshot_id: str) -> tuple[str, Snapshot | ObjectDamaged | None]:
         try:
             return snapshot_id, read_snapshot(repository, snapshot_id)
@@ -118,10 +119,12 @@ def read_snapshots(repository: Repository, ids: Iterable[str]) -> Iterator[tuple
 def list_snapshots(repository: Repository, *, newest: int | None = None) -> tuple[list[Snapshot], list[str]]:
     """Returns the snapshots, oldest first, and one line for each unreadable one. `newest` limits how many are read."""
     ids = snapshot_ids(repository)
-    wanted = ids if newest is None else ids[max(0, len(ids) - newest):]
+    wanted = ids if newest is None else ids[max(0, len(ids) - newest) :]
     found = [result for _, result in read_snapshots(repository, wanted)]
-    return ([result for result in found if isinstance(result, Snapshot)],
-            [str(result) for result in found if isinstance(result, ObjectDamaged)])
+    return (
+        [result for result in found if isinstance(result, Snapshot)],
+        [str(result) for result in found if isinstance(result, ObjectDamaged)],
+    )
 
 
 def matching_id(repository: Repository, ids: list[str], given: str) -> str:
@@ -129,13 +132,21 @@ def matching_id(repository: Repository, ids: list[str], given: str) -> str:
     matches = [name for name in ids if given and (name.startswith(given) or name.partition("-")[2] == given)]
     if len(matches) != 1:
         example = f", such as that of the newest one, {ids[-1]}" if ids else ""
-        raise NoSnapshot(f"{clipped(given, 64)!r} matches {counted(len(matches), 'snapshot')} in {repository}; give "
-                         f"the complete id of a snapshot{example}")
+        raise NoSnapshot(
+            f"{clipped(given, 64)!r} matches {counted(len(matches), 'snapshot')} in {repository}; give "
+            f"the complete id of a snapshot{example}"
+        )
     return matches[0]
 
 
-def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snapshot_id: str | None = None,
-                    incomplete: bool = False, first_good: FirstGood | None = None) -> Snapshot:
+def select_snapshot(
+    repository: Repository,
+    *,
+    as_of_ms: int | None = None,
+    snapshot_id: str | None = None,
+    incomplete: bool = False,
+    first_good: FirstGood | None = None,
+) -> Snapshot:
     """Returns the snapshot with this id, or else the newest one at or before `as_of_ms`.
 
     An id may be abbreviated to a unique prefix or to the part after its hyphen. Raises NoSnapshot if there is no such
@@ -159,16 +170,16 @@ def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snap
     else:
         if incomplete or not snapshot.missing:
             return snapshot
-        problem = (f"snapshot {chosen} is incomplete: the cluster could not supply "
-                   f"{counted(snapshot.missing, 'chunk')}")
+        problem = f"snapshot {chosen} is incomplete: the cluster could not supply {counted(snapshot.missing, 'chunk')}"
     raise NoSnapshot(f"{problem}; {previous_good(repository, chosen, first_good)}")
 
 
 def previous_good(repository: Repository, snapshot_id: str, first_good: FirstGood | None = None) -> str:
     """Returns the part of an error message that names the newest good snapshot before this one."""
     earlier = [name for name in snapshot_ids(repository) if name < snapshot_id][::-1][:MAX_SUGGESTION_READS]
-    complete = [found for _, found in read_snapshots(repository, earlier)
-                if isinstance(found, Snapshot) and not found.missing]
+    complete = [
+        found for _, found in read_snapshots(repository, earlier) if isinstance(found, Snapshot) and not found.missing
+    ]
     good = first_good(complete) if first_good else next(iter(complete), None)
     return f"the previous good snapshot is {good.id}" if good else "no good snapshot was found before it"
 
@@ -216,8 +227,10 @@ def loss_text(snapshot: Snapshot) -> str:
     if not snapshot.lost:
         return ""
     examples = f"; this affects at least {', '.join(snapshot.lost_examples)}" if snapshot.lost_examples else ""
-    return (f"the snapshot has all current files, but lacks {counted(snapshot.lost, 'chunk')} of other content that "
-            f"the cluster had lost{examples}")
+    return (
+        f"the snapshot has all current files, but lacks {counted(snapshot.lost, 'chunk')} of other content that "
+        f"the cluster had lost{examples}"
+    )
 
 
 def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
@@ -257,17 +270,27 @@ def _has_valid_time(snapshot_id: str) -> bool:
 
 def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
     """Checks the value of a snapshot record. Unknown keys are ignored, so that later versions can add some."""
-    details: dict[str, Any] = {each.name: typed(value["info"][each.name], int if each.type == "int" else str)
-                               for each in fields(SnapshotInfo)}
+    details: dict[str, Any] = {
+        each.name: typed(value["info"][each.name], int if each.type == "int" else str) for each in fields(SnapshotInfo)
+    }
     lost = typed(value["missing"], int) if "lost" in value else 0
-    return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int),
-                    typed(value["missing"], int) - lost,
-                    typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
-                    IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
-                    typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int),
-                    IdList.decode(value.get("audit_list", IdList())),
-                    _map_of(value.get("ancestors", {}), int), _map_of(value.get("host", {}), str),
-                    lost, tuple(typed(text, str) for text in value.get("lost", ())))
+    return Snapshot(
+        snapshot_id,
+        SnapshotInfo(**details),
+        typed(value["chunks"], int),
+        typed(value["missing"], int) - lost,
+        typed(value["state_bytes"], int),
+        IdList.decode(value["state_list"]),
+        IdList.decode(value["content_list"]),
+        IdList.decode(value["missing_list"]),
+        typed(value["sealed_key"], bytes),
+        typed(value.get("clock_ms", time_of(snapshot_id)), int),
+        IdList.decode(value.get("audit_list", IdList())),
+        _map_of(value.get("ancestors", {}), int),
+        _map_of(value.get("host", {}), str),
+        lost,
+        tuple(typed(text, str) for text in value.get("lost", ())),
+    )
 
 
 def _map_of(value: Any, kind: type[Any]) -> dict[str, Any]:

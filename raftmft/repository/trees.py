@@ -81,8 +81,10 @@ class StateTrees:
         try:
             ((application, version),) = self._rows("SELECT * FROM pragma_application_id, pragma_user_version")
             if (application, version) != (APPLICATION_ID, FORMAT_VERSION):
-                raise ObjectDamaged(f"the state in this snapshot has format {version}, but this version supports "
-                                    f"format {FORMAT_VERSION}: use the version that wrote it")
+                raise ObjectDamaged(
+                    f"the state in this snapshot has format {version}, but this version supports "
+                    f"format {FORMAT_VERSION}: use the version that wrote it"
+                )
             self._tables = {name for (name,) in self._rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
         except BaseException:
             self.db.close()
@@ -101,8 +103,9 @@ class StateTrees:
         """Returns all homes and then all shared folders, each sorted by name."""
         homes = self._rows("SELECT name, uid, home FROM users ORDER BY name")
         folders = self._rows("SELECT name, id FROM folders ORDER BY name") if "folders" in self._tables else []
-        return ([Tree(name, False, uid, home) for name, uid, home in homes]
-                + [Tree(name, True, number, number) for name, number in folders])
+        return [Tree(name, False, uid, home) for name, uid, home in homes] + [
+            Tree(name, True, number, number) for name, number in folders
+        ]
 
     def tree(self, label: str) -> Tree | None:
         """Returns the home USER or the shared folder :FOLDER, or None if there is none."""
@@ -146,26 +149,35 @@ class StateTrees:
             yield entry
             if entry.kind == DIRECTORY:
                 if entry.inode in above:
-                    raise ObjectDamaged("the state in this snapshot has a directory that contains itself; choose "
-                                        "another snapshot")
+                    raise ObjectDamaged(
+                        "the state in this snapshot has a directory that contains itself; choose another snapshot"
+                    )
                 levels.append(self.children(entry, plain_files=plain_files))
                 above.append(entry.inode)
 
     def kept(self, tree: Tree) -> Iterator[KeptFile]:
         """Yields the previous versions and the trash of a tree."""
         after = -1 << 63
-        while "kept" in self._tables and (rows := self._rows(
+        while "kept" in self._tables and (
+            rows := self._rows(
                 "SELECT path, version, file, mode, mtime, digest, size, depth, ids FROM kept "
-                f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}", tree.id, after)):
+                f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}",
+                tree.id,
+                after,
+            )
+        ):
             for path, after, file, mode, mtime, digest, *content in rows:
                 yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content))
 
     def _listing(self, directory: Entry, columns: str, condition: str) -> Iterator[Any]:
         after = b""
         while True:
-            rows = self._rows(f"SELECT {columns}, d.name FROM dentries d CROSS JOIN inodes i ON i.id = d.inode "
-                              f"WHERE d.parent = ? AND d.name > ? AND {condition} ORDER BY d.name LIMIT {PAGE}",
-                              directory.inode, after)
+            rows = self._rows(
+                f"SELECT {columns}, d.name FROM dentries d CROSS JOIN inodes i ON i.id = d.inode "
+                f"WHERE d.parent = ? AND d.name > ? AND {condition} ORDER BY d.name LIMIT {PAGE}",
+                directory.inode,
+                after,
+            )
             if not all(is_name(row[-1]) for row in rows):
                 raise ObjectDamaged("the state in this snapshot contains an invalid file name; choose another snapshot")
             yield from rows

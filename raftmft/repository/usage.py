@@ -72,14 +72,18 @@ class Usage:
 
         A piece that cannot be read is recorded without its content, and `on_unreadable` is called with the reason.
         """
+
         def failed(_: bytes, error: RaftmftError) -> None:
             raise_if_request_failed(error)
             on_unreadable(str(error))
 
         for snapshot in snapshots:
             roots = (snapshot.state_list, snapshot.content_list, snapshot.missing_list)
-            self.rows("INSERT OR IGNORE INTO roots VALUES (?, ?, ?, ?, ?, ?, ?)", snapshot.id,
-                      *(value for root in roots for value in root))
+            self.rows(
+                "INSERT OR IGNORE INTO roots VALUES (?, ?, ?, ?, ?, ?, ?)",
+                snapshot.id,
+                *(value for root in roots for value in root),
+            )
             for root in roots:
                 self.mark(root)
         while rows := self.rows(f"SELECT rowid, id FROM pieces WHERE is_read = 0 LIMIT {STEP_ROWS}"):
@@ -102,8 +106,12 @@ class Usage:
             for piece_id in split_ids(ids) if depth else ():
                 if (depth, piece_id) not in seen:
                     seen.add((depth, piece_id))
-                    waiting += [IdList(depth - 1, content) for (content,) in self.rows(
-                        "SELECT content FROM pieces WHERE id = ? AND content IS NOT NULL LIMIT 1", piece_id)]
+                    waiting += [
+                        IdList(depth - 1, content)
+                        for (content,) in self.rows(
+                            "SELECT content FROM pieces WHERE id = ? AND content IS NOT NULL LIMIT 1", piece_id
+                        )
+                    ]
         return int(self.rows("SELECT count(*) FROM essential")[0][0])
 
     def find_lost(self, suspects: Iterable[str] = ()) -> None:
@@ -124,9 +132,13 @@ class Usage:
 
     def packs_of_lost_blobs(self) -> list[str]:
         """Returns the first MAX_TRACED_PACKS packs that should contain a lost blob."""
-        return [name for (name,) in self.rows(
-            f"""SELECT DISTINCT p.name FROM lost CROSS JOIN blobs b USING (id) JOIN packs p ON p.number = b.pack
-                LIMIT {MAX_TRACED_PACKS}""")]
+        return [
+            name
+            for (name,) in self.rows(
+                f"""SELECT DISTINCT p.name FROM lost CROSS JOIN blobs b USING (id) JOIN packs p ON p.number = b.pack
+                LIMIT {MAX_TRACED_PACKS}"""
+            )
+        ]
 
     def affected(self, traced: Sequence[str] = ()) -> dict[str, int]:
         """Returns the mask of each snapshot that needs a blob from `find_lost`. Bit n is that of pack `traced[n]`.
@@ -162,8 +174,9 @@ class Usage:
         if ids.ids:
             self.rows(f"{EACH_ID} INSERT OR IGNORE INTO needed SELECT id FROM wanted", ids.ids)
             if ids.depth:
-                self.rows(f"{EACH_ID} INSERT OR IGNORE INTO pieces (id, depth) SELECT id, ?2 FROM wanted", ids.ids,
-                          ids.depth)
+                self.rows(
+                    f"{EACH_ID} INSERT OR IGNORE INTO pieces (id, depth) SELECT id, ?2 FROM wanted", ids.ids, ids.depth
+                )
 
     def _many(self, sql: str, rows: list[Any]) -> None:
         self._repository.catalog.use(lambda cache: cache.db.executemany(sql, rows))
@@ -176,9 +189,13 @@ class _Tracer:
         self._db = db
         db.execute("DELETE FROM masks")
         add = "INSERT INTO masks VALUES (?, 0, ?) ON CONFLICT (id, depth) DO UPDATE SET mask = mask | excluded.mask"
-        db.executemany(add, (
-            (blob_id, bits.get(pack, OTHER_PACKS))
-            for blob_id, pack in db.execute("SELECT id, pack FROM lost LEFT JOIN blobs USING (id)")))
+        db.executemany(
+            add,
+            (
+                (blob_id, bits.get(pack, OTHER_PACKS))
+                for blob_id, pack in db.execute("SELECT id, pack FROM lost LEFT JOIN blobs USING (id)")
+            ),
+        )
         for depth in range(1, MAX_DEPTH + 1):
             for piece_id, content in db.execute("SELECT id, content FROM pieces WHERE depth = ?", (depth,)):
                 below = IdList(0, piece_id) if content is None else IdList(depth - 1, content)
@@ -188,15 +205,16 @@ class _Tracer:
     def snapshots(self) -> dict[str, int]:
         found = {}
         for snapshot, *values in self._db.execute("SELECT * FROM roots"):
-            state, contents, missing = (IdList(*values[at:at + 2]) for at in (0, 2, 4))
+            state, contents, missing = (IdList(*values[at : at + 2]) for at in (0, 2, 4))
             excused = set(self._leaves(missing))
             if mask := self._mask(state, set()) | self._mask(contents, excused) | self._mask(missing, excused):
                 found[snapshot] = mask
         return found
 
     def _mask(self, ids: IdList, excused: set[bytes]) -> int:
-        rows = self._db.execute(f"{EACH_ID} SELECT id, mask FROM wanted CROSS JOIN masks USING (id) WHERE depth = ?2",
-                                (ids.ids, ids.depth)).fetchall()
+        rows = self._db.execute(
+            f"{EACH_ID} SELECT id, mask FROM wanted CROSS JOIN masks USING (id) WHERE depth = ?2", (ids.ids, ids.depth)
+        ).fetchall()
         masks = []
         for blob_id, mask in rows:
             if excused and ids.depth and (content := self._content(blob_id)) is not None:

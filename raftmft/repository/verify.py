@@ -64,9 +64,15 @@ class VerifyReport:
     problems: list[str] = field(default_factory=list)
 
 
-def verify(repository: Repository, *, read_share: float = 0.0, may_retire: bool = False,
-           progress: Progress = no_progress, expected: Collection[str] = (),
-           on_damage: OnDamage = lambda problem, snapshots: None) -> VerifyReport:
+def verify(
+    repository: Repository,
+    *,
+    read_share: float = 0.0,
+    may_retire: bool = False,
+    progress: Progress = no_progress,
+    expected: Collection[str] = (),
+    on_damage: OnDamage = lambda problem, snapshots: None,
+) -> VerifyReport:
     """Reads each snapshot's lists, state and audit packs, and a random share (0 to 1) of all packs completely.
 
     `expected` are ids of snapshots that should exist, since nothing in the repository shows that one was deleted. With
@@ -90,8 +96,14 @@ def verify(repository: Repository, *, read_share: float = 0.0, may_retire: bool 
 class _Verification:
     """The steps of one verification."""
 
-    def __init__(self, repository: Repository, may_write: bool, progress: Progress, expected: Collection[str],
-                 on_damage: OnDamage) -> None:
+    def __init__(
+        self,
+        repository: Repository,
+        may_write: bool,
+        progress: Progress,
+        expected: Collection[str],
+        on_damage: OnDamage,
+    ) -> None:
         self._repository, self._may_write, self._progress = repository, may_write, progress
         self._expected, self._on_damage = expected, on_damage
         self._first_damage = ""
@@ -151,8 +163,9 @@ class _Verification:
 
     def _add_damaged_pack(self, name: str, found: str) -> None:
         self._damaged_packs.setdefault(name, found)
-        self._suspect_all(f"{packs.path_of(name)} in {self._repository} {found}",
-                          may_be_unmounted=found == damage.MISSING)
+        self._suspect_all(
+            f"{packs.path_of(name)} in {self._repository} {found}", may_be_unmounted=found == damage.MISSING
+        )
 
     def _harmless(self, problem: str, is_repaired: bool) -> None:
         self._problems.append(f"{problem}; no snapshot is affected" + ", and it has been written again" * is_repaired)
@@ -162,16 +175,22 @@ class _Verification:
         configs = {name: keys.read_config(storage, name) for name in keys.CONFIGS}
         intact = [config for config in set(configs.values()) if config and is_config_of(storage, own_keys, config)]
         if len(intact) > 1:  # Only the administrator knows which of the passphrases has been kept.
-            self._problems.append(f"a change of the passphrase of {storage} is unfinished, so both passphrases open "
-                                  f"it; {REPEAT}")
+            self._problems.append(
+                f"a change of the passphrase of {storage} is unfinished, so both passphrases open it; {REPEAT}"
+            )
             return
         for name, config in configs.items():
             if intact and config != intact[0]:
                 may_repair = self._may_write and (config is None or not self._repository.append_only)
                 if may_repair:
                     write_config(storage, name, intact[0])
-                state = ("is missing" if config is None else
-                         "has another passphrase" if keys.id_in(config) == own_keys.id else "is damaged")
+                state = (
+                    "is missing"
+                    if config is None
+                    else "has another passphrase"
+                    if keys.id_in(config) == own_keys.id
+                    else "is damaged"
+                )
                 self._harmless(f"{name} in {storage} {state}", may_repair)
 
     def _check_owner(self) -> None:
@@ -203,8 +222,9 @@ class _Verification:
         report = self._report
         for name in sorted(set(self._expected).difference(self._ids)):
             report.affected.append(name)
-            self._problems.append(f"snapshots/{name} in {self._repository} is missing; run a backup, and find out what "
-                                  "deleted it")
+            self._problems.append(
+                f"snapshots/{name} in {self._repository} is missing; run a backup, and find out what deleted it"
+            )
             self._suspect_all(self._problems[-1])
         for name, found in read_snapshots(self._repository, self._ids):
             report.snapshots += 1
@@ -222,13 +242,16 @@ class _Verification:
     def _check_listing(self) -> None:
         """Compares the listing with the trailers, which reveals missing and truncated packs without reading them."""
         for name, size, expected in self._usage.rows(
-                """SELECT p.name, l.size, p.size FROM packs p LEFT JOIN listed l USING (number)
-                   WHERE l.size IS NOT p.size AND p.name NOT IN retired"""):
+            """SELECT p.name, l.size, p.size FROM packs p LEFT JOIN listed l USING (number)
+                   WHERE l.size IS NOT p.size AND p.name NOT IN retired"""
+        ):
             self._add_damaged_pack(name, damage.MISSING if size is None else f"has {size} bytes instead of {expected}")
         for (name,) in self._usage.rows(
-                "SELECT name FROM listed WHERE number NOT IN (SELECT number FROM packs) AND name NOT IN retired"):
-            self._add_damaged_pack(name, damage.refusal_of(self._repository, name)
-                                   or "is truncated or damaged at its end")
+            "SELECT name FROM listed WHERE number NOT IN (SELECT number FROM packs) AND name NOT IN retired"
+        ):
+            self._add_damaged_pack(
+                name, damage.refusal_of(self._repository, name) or "is truncated or damaged at its end"
+            )
         for name, found in damage.refused_packs(self._repository).items():
             self._add_damaged_pack(name, found)
 
@@ -247,8 +270,9 @@ class _Verification:
     def _read_essential(self, read_packs: list[str]) -> None:
         """Reads every usable copy of what a restore needs before it can start a cluster, except in `read_packs`."""
         total, skipped = self._usage.find_essential(self._essential), {*read_packs, *self._damaged_packs}
-        places = (place for place in self._usage.places_of("essential", "+l.number IN usable")
-                  if place.pack not in skipped)
+        places = (
+            place for place in self._usage.places_of("essential", "+l.number IN usable") if place.pack not in skipped
+        )
         for done, (place, content) in enumerate(self._repository.reader.read_places(places), 1):
             self._report.state_bytes += place.length
             if not isinstance(content, bytes):
@@ -271,14 +295,20 @@ class _Verification:
             if affected or name in self._damaged_packs:
                 is_listed = self._usage.rows("SELECT 1 FROM listed WHERE number = ?", number_of(name))
                 found = self._damaged_packs.get(name) or (
-                    damage.refusal_of(self._repository, name) or damage.DAMAGED if is_listed else damage.MISSING)
-                self._problems.append(f"{packs.path_of(name)} in {self._repository} {found}; "
-                                      + self._consequence(affected, is_new=name in self._damaged_packs))
+                    damage.refusal_of(self._repository, name) or damage.DAMAGED if is_listed else damage.MISSING
+                )
+                self._problems.append(
+                    f"{packs.path_of(name)} in {self._repository} {found}; "
+                    + self._consequence(affected, is_new=name in self._damaged_packs)
+                )
         others = len(traced[MAX_TRACED_PACKS:])
         affected = needing(OTHER_PACKS)
         if others or affected:
-            what = f"{counted(others, 'more pack')} in {self._repository} cannot be read" if others else \
-                f"packs are missing from {self._repository}"
+            what = (
+                f"{counted(others, 'more pack')} in {self._repository} cannot be read"
+                if others
+                else f"packs are missing from {self._repository}"
+            )
             self._problems.append(f"{what}; {self._consequence(affected, is_new=True)}")
 
     def _consequence(self, affected: list[str], *, is_new: bool) -> str:
@@ -305,8 +335,10 @@ class _Verification:
         ((unindexed,),) = self._usage.rows(
             """SELECT count(DISTINCT b.pack) FROM blobs b CROSS JOIN packs p ON b.pack = p.number
                WHERE NOT p.is_indexed AND +p.number IN usable AND b.id IN needed AND NOT EXISTS (
-                   SELECT 1 FROM blobs o JOIN packs q ON q.number = o.pack WHERE o.id = b.id AND q.is_indexed)""")
+                   SELECT 1 FROM blobs o JOIN packs q ON q.number = o.pack WHERE o.id = b.id AND q.is_indexed)"""
+        )
         if unindexed:
-            self._harmless(f"the index of {counted(unindexed, 'pack')} in {self._repository} is missing",
-                           self._may_write)
+            self._harmless(
+                f"the index of {counted(unindexed, 'pack')} in {self._repository} is missing", self._may_write
+            )
         return bool(unindexed)

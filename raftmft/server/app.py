@@ -81,8 +81,10 @@ class Node(Components):
     async def _serve_clients(self) -> None:
         await self.worker_settings.settled()  # workers are given host keys as they greet
         async with trio.open_nursery() as nursery:
-            self.tasks.start(nursery, [essential("workers", self.workers.run),
-                                       essential("worker-settings", self.worker_settings.run)])
+            self.tasks.start(
+                nursery,
+                [essential("workers", self.workers.run), essential("worker-settings", self.worker_settings.run)],
+            )
             await self.epoch.begin()
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
@@ -171,8 +173,10 @@ class Node(Components):
     def _feature_tasks(self) -> list[Task]:
         """Returns the tasks of the features. None of them is essential."""
         features = self.features.all()
-        return [*(task for feature in features for task in feature.tasks()),
-                *(Task(f"{one.checks.command}-checks", one.checks.run) for one in features if one.checks is not None)]
+        return [
+            *(task for feature in features for task in feature.tasks()),
+            *(Task(f"{one.checks.command}-checks", one.checks.run) for one in features if one.checks is not None),
+        ]
 
     async def _abandon_disk_wait(self) -> None:
         """Ends the wait for a full disk when the node stops, for whatever reason."""
@@ -186,8 +190,10 @@ class Node(Components):
             await self.gossip.run()
         except OSError as error:
             where = address_text(self.settings.listen, self.settings.gossip_port)
-            raise ConfigError(f"gossip_port {where} (UDP) cannot be opened: {error.strerror}; choose another port in "
-                              f"{self.data_dir.path}/raftmft.toml, or stop the program that uses it") from None
+            raise ConfigError(
+                f"gossip_port {where} (UDP) cannot be opened: {error.strerror}; choose another port in "
+                f"{self.data_dir.path}/raftmft.toml, or stop the program that uses it"
+            ) from None
 
     async def _drain(self) -> None:
         """Directs new clients to other members, closes the client ports, and then lets the open sessions finish."""
@@ -225,16 +231,20 @@ class Node(Components):
             used, at = time.process_time() - cpu, trio.current_time()
             cpu += used
             self.measured = Load(
-                bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))), cpu=min(1.0, used / elapsed),
-                mode=self.mode(), version=__version__,
-                copy_lag=(lag := self.lagging.own.lag), missing_chunks=self.lagging.own.chunks,
+                bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))),
+                cpu=min(1.0, used / elapsed),
+                mode=self.mode(),
+                version=__version__,
+                copy_lag=(lag := self.lagging.own.lag),
+                missing_chunks=self.lagging.own.chunks,
                 missing_bytes=lag.size if lag else self.repairer.lacking_bytes if self.repairer.has_queue else 0,
                 copied_bytes_per_s=round(repaired_bytes.per_s(at, self.repairer.repaired_bytes)),
-                copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())
+                copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)),
+                **self.space.report(),
+            )
             self.assurance.sample()
             self.gossip.set_load(self._load())
 
     async def _watch_removal(self) -> None:
         await self.removed.wait()
-        raise MemberRemoved(
-            "this member was removed from its cluster; add this host again with raftmft join --replace")
+        raise MemberRemoved("this member was removed from its cluster; add this host again with raftmft join --replace")

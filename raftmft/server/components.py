@@ -1,12 +1,12 @@
 """Creates the components of a node from its opened files (opening.py). Each may depend on those before it.
 
- 1. The locked data directory, keys, settings       no other process can use the files
- 2. The chunk store                                 peers can store and fetch chunks
- 3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
- 4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
- 5. The leader's duties, this member's epoch        commands can be proposed
- 6. Features, workers, client ports                 clients are served
- 7. The admin API and the panel                     available from step 4, so that administrators can watch the start
+1. The locked data directory, keys, settings       no other process can use the files
+2. The chunk store                                 peers can store and fetch chunks
+3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
+4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
+5. The leader's duties, this member's epoch        commands can be proposed
+6. Features, workers, client ports                 clients are served
+7. The admin API and the panel                     available from step 4, so that administrators can watch the start
 """
 
 from __future__ import annotations
@@ -159,8 +159,14 @@ RAFT, GOSSIP = "raft", "gossip"
 class Components:
     """The components of a node, and the callbacks between them. `Node` (app.py) runs them."""
 
-    def __init__(self, opened: NodeFiles, state: ReplicatedState, settings: Settings, listeners: Listeners,
-                 secret: Discovery | None) -> None:
+    def __init__(
+        self,
+        opened: NodeFiles,
+        state: ReplicatedState,
+        settings: Settings,
+        listeners: Listeners,
+        secret: Discovery | None,
+    ) -> None:
         self.starts_again = False
         self.data_dir, self.settings, self.listeners = opened.data_dir, settings, listeners
         self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
@@ -187,17 +193,25 @@ class Components:
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(look_at(self.data_dir.path, 0).size)
         self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= SMALL_FILES
-        self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
-                                 lambda: self.links.together, self.poller)
+        self.driver = RaftDriver(
+            self.replica,
+            lambda member, body: self.links.send(member, RAFT, body),
+            lambda: self.links.together,
+            self.poller,
+        )
 
     def _make_store(self, opened: NodeFiles) -> None:
         self.storage, self.repair_mark = opened.storage, opened.repair_mark
         self.label_identity = opened.label_identity
         self.local_chunks = LocalChunks(self.storage)
-        self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
-                               lambda member: self.gossip.load_of(member),
-                               lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
-                               lambda: self.storage.space.last)
+        self.space = DiskSpace(
+            self.settings.name,
+            self.storage.directory,
+            self.settings.segment_bytes,
+            lambda member: self.gossip.load_of(member),
+            lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
+            lambda: self.storage.space.last,
+        )
 
     def _make_links(self, opened: NodeFiles, secret: Discovery | None) -> None:
         files = self.data_dir.certificates
@@ -205,17 +219,36 @@ class Components:
         self.roster = Roster(self.seed, self.state, self._members_changed)
         me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
-        self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), placeholder_key,
-                             self.roster.gossip_addresses,
-                             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
+        self.gossip = Gossip(
+            self.me,
+            (self.settings.listen, self.settings.gossip_port),
+            placeholder_key,
+            self.roster.gossip_addresses,
+            by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram),
+        )
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
         self.gossip.subscribe(self.view.note_gossip)
-        self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
-                               on_up=self._link_up, on_down=self._link_down,
-                               dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
-                               voters=self.view.voters, poller=self.poller)
-        self.history = HistoryGuard(opened.history_file, opened.history, self.replica, self.state, self.links,
-                                    self.roster, self._restart_to_rejoin, lambda: self.address.is_other_host())
+        self.links = PeerLinks(
+            me,
+            self.roster.peer_addresses,
+            self.roster.directory,
+            on_up=self._link_up,
+            on_down=self._link_down,
+            dial_all=lambda: self.address.is_stale(),
+            on_removed=self.removed.set,
+            voters=self.view.voters,
+            poller=self.poller,
+        )
+        self.history = HistoryGuard(
+            opened.history_file,
+            opened.history,
+            self.replica,
+            self.state,
+            self.links,
+            self.roster,
+            self._restart_to_rejoin,
+            lambda: self.address.is_other_host(),
+        )
         me.check_history, self.driver.on_contradicted = self.history.begin_check, self.history.contradicted
         self.view.history_problems = self.history.problems
         self.links.on_message(RAFT, self.driver.receive)
@@ -227,142 +260,312 @@ class Components:
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
         self.dial = lambda member: hello.dial(
-            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
+            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory
+        )
         self.pool = BulkPool(self.dial, self.view.is_link_broken, window_bytes=self.view.lines.window_bytes)
-        self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
-                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes,
-                                     is_avoided=self.view.is_avoided, lines=self.view.lines)
+        self.replicator = Replicator(
+            self.me,
+            self.pool.chain,
+            self.view.reaches,
+            self.links.hears,
+            lambda chunk_id: self.view.takers(chunk_id, self.space.takes),
+            self.space.takes,
+            is_avoided=self.view.is_avoided,
+            lines=self.view.lines,
+        )
         self.restore_source = source = BackupSource(self.state, self.storage)
-        self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
-                               has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
-                               lines=self.view.lines, trickled_bytes=self.pool.trickled_bytes,
-                               all_own_all=lambda: self.view.replicas() == len(self.view.storing()))
-        self.reference_counts = counts = ReferenceCounts(self.data_dir.reference_counts, self.state, self.fetcher.read,
-                                                         self.space.is_above_floor)
+        self.fetcher = Fetcher(
+            self.me,
+            self.pool.get,
+            self.local_chunks,
+            self.view.alive,
+            self.view.places,
+            has_space=self.space.has_space,
+            backup=source,
+            get_many=self.pool.get_many,
+            lines=self.view.lines,
+            trickled_bytes=self.pool.trickled_bytes,
+            all_own_all=lambda: self.view.replicas() == len(self.view.storing()),
+        )
+        self.reference_counts = counts = ReferenceCounts(
+            self.data_dir.reference_counts, self.state, self.fetcher.read, self.space.is_above_floor
+        )
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
         budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
         is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied, BUSY_ENTRIES_S).is_busy
-        self.repairer = Repairer(source.manifests_after_snapshot, self.view.owns,
-                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
-                                 placement=self.placement,
-                                 stores=lambda: any(member.id == self.me for member in self.view.storing()),
-                                 copies=lambda ids: self.copies_on_any(ids, self.view.full_replicas()),
-                                 is_busy=lambda: is_busy() and not self.lagging.has_spare_line,
-                                 logged=self.logged, budget=budget,
-                                 left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
+        self.repairer = Repairer(
+            source.manifests_after_snapshot,
+            self.view.owns,
+            lambda: self.state.applied,
+            self.local_chunks,
+            self.fetcher,
+            self.repair_mark,
+            placement=self.placement,
+            stores=lambda: any(member.id == self.me for member in self.view.storing()),
+            copies=lambda ids: self.copies_on_any(ids, self.view.full_replicas()),
+            is_busy=lambda: is_busy() and not self.lagging.has_spare_line,
+            logged=self.logged,
+            budget=budget,
+            left_to_restore=source.known_in_backup,
+            queue=RepairQueue(self.data_dir.repair_queue),
+        )
         self.log_scrubber: LogScrubber = LogScrubber(
-            opened.journal, self.driver, self.logged,
+            opened.journal,
+            self.driver,
+            self.logged,
             lambda: self.snapshotter.make() if self.state.needs_snapshot_files else self.snapshotter.save(),
-            lambda: self.checkpointer.checkpoint.index, lambda: self.state.machine.options.get(SCRUB_KEY) > 0,
-            self.data_dir.damaged, opened.log_repairs)
-        self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
-                                 lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
-                                 lambda ids: files_of(ids, self.state, self.fetcher.read, counts),
-                                 log_scrubber=self.log_scrubber)
+            lambda: self.checkpointer.checkpoint.index,
+            lambda: self.state.machine.options.get(SCRUB_KEY) > 0,
+            self.data_dir.damaged,
+            opened.log_repairs,
+        )
+        self.scrubber = Scrubber(
+            self.storage,
+            self.local_chunks,
+            self.repairer,
+            self.data_dir.scrub_mark,
+            lambda: self.state.machine.options.get(SCRUB_KEY),
+            now_ms,
+            lambda ids: files_of(ids, self.state, self.fetcher.read, counts),
+            log_scrubber=self.log_scrubber,
+        )
         self.stand_ins = StandIns(
-            self.me, self.view.storing, self.view.replicas, self.view.dead,
-            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION
-            else 0,
-            source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
-            Marker(self.data_dir.stand_in_mark), self.copies_on_any, is_busy, self.placement,
-            lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
+            self.me,
+            self.view.storing,
+            self.view.replicas,
+            self.view.dead,
+            lambda: (
+                self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION else 0
+            ),
+            source.manifests_after_snapshot,
+            lambda: self.state.applied,
+            self.local_chunks,
+            self.fetcher,
+            Marker(self.data_dir.stand_in_mark),
+            self.copies_on_any,
+            is_busy,
+            self.placement,
+            lambda member: self.state.machine.members.epoch(member),
+            RepairQueue(self.data_dir.stand_in_queue),
+            budget,
+        )
         self.assurance = Assurance(self.me, self.view, self.driver, self.gossip, self.repairer, self.space)
-        self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
-                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum,
-                                 self.assurance.extra_copies,
-                                 ReserveCopies(self.me, self.links, self.storage, self.local_chunks))
-        self.presence = Presence(self.logged.is_here,
-                                 lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
-                                 self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
+        self.coverage = Coverage(
+            self.me,
+            self.links,
+            self.local_chunks,
+            self.fetcher,
+            self.replicator,
+            self.view.storing,
+            self.view.replicas,
+            self.placement,
+            self.view.write_quorum,
+            self.assurance.extra_copies,
+            ReserveCopies(self.me, self.links, self.storage, self.local_chunks),
+        )
+        self.presence = Presence(
+            self.logged.is_here,
+            lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
+            self.view.alive,
+            self.locator.who_holds,
+            self.fetcher.read,
+            source.in_backup,
+        )
         self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state, counts)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
-        self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, opened.checkpoint,
-                                         self.logged.sync)
+        self.checkpointer = Checkpointer(
+            self.driver, self.state, self.data_dir.state, opened.checkpoint, self.logged.sync
+        )
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
-        self.reserve = ReserveKeeper(self.data_dir, self.replica, self.checkpointer, self.snapshotter,
-                                     self._cluster_shortage, self._restrict)
+        self.reserve = ReserveKeeper(
+            self.data_dir, self.replica, self.checkpointer, self.snapshotter, self._cluster_shortage, self._restrict
+        )
         self.repairer.on_pass, self.snapshotter.on_round, self.snapshotter.on_error = note_run, note_run, note_error
-        bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
-                          shares=self.deduplicator.shares, forwarding=self.forwarding)
+        bulk = BulkServer(
+            self.local_chunks,
+            on_damaged=self.repairer.damaged,
+            other=self.snapshotter.find,
+            shares=self.deduplicator.shares,
+            forwarding=self.forwarding,
+        )
         self.prefaces = PrefaceGuard(placeholder_key, self.me)
-        self.retired_keys = RetiredKeys(self.data_dir.retired_key, lambda: self.state.machine.settings.key,
-                                        self.snapshotter.save)
+        self.retired_keys = RetiredKeys(
+            self.data_dir.retired_key, lambda: self.state.machine.settings.key, self.snapshotter.save
+        )
         self.keys = ClusterKeys(
-            opened.ring, self.retired_keys, self.seed, self.state, self.links,
-            (self.gossip.rekey, self.prefaces.rekey), leads=self.is_leader,
-            voters=self.view.voters, execute=lambda command: self.epoch.execute(command))
-        join_server = JoinServer(self.seed.cluster_id, files, {
-            JOIN: lambda table: self.admitting.join(table),
-            RENEW: lambda table: self.admitting.renew(table),
-            RETURN: lambda table: self.admitting.take_back(table, self.history.ensure_stopped)}, self.keys.present)
-        self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
-                                        lambda: self.workers)
+            opened.ring,
+            self.retired_keys,
+            self.seed,
+            self.state,
+            self.links,
+            (self.gossip.rekey, self.prefaces.rekey),
+            leads=self.is_leader,
+            voters=self.view.voters,
+            execute=lambda command: self.epoch.execute(command),
+        )
+        join_server = JoinServer(
+            self.seed.cluster_id,
+            files,
+            {
+                JOIN: lambda table: self.admitting.join(table),
+                RENEW: lambda table: self.admitting.renew(table),
+                RETURN: lambda table: self.admitting.take_back(table, self.history.ensure_stopped),
+            },
+            self.keys.present,
+        )
+        self.worker_peers = WorkerPeers(
+            self.seed, self.state, self.roster, self.view, files, self.links.connected, lambda: self.workers
+        )
         self.gossip.subscribe(self.worker_peers.gossiped)
-        self.distance_monitor = DistanceMonitor(self.replica, self.driver, self.links, self.gossip, self.view,
-                                                self.worker_peers.refresh)
-        self.health_monitor = HealthMonitor(self.data_dir, self.replica, self.local_chunks, self.gossip, self.view,
-                                            self.worker_peers.refresh)
-        self.lagging: LaggingCopies = LaggingCopies(self.me, self.view, self.gossip, self.links, self.dial,
-                                                    self.replicator, self.repairer, budget, self.worker_peers.refresh)
+        self.distance_monitor = DistanceMonitor(
+            self.replica, self.driver, self.links, self.gossip, self.view, self.worker_peers.refresh
+        )
+        self.health_monitor = HealthMonitor(
+            self.data_dir, self.replica, self.local_chunks, self.gossip, self.view, self.worker_peers.refresh
+        )
+        self.lagging: LaggingCopies = LaggingCopies(
+            self.me,
+            self.view,
+            self.gossip,
+            self.links,
+            self.dial,
+            self.replicator,
+            self.repairer,
+            budget,
+            self.worker_peers.refresh,
+        )
         self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         relay_server = RelayServer(self.prefaces, lambda sock, preface: self.ports.arrived(sock, preface))
-        self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=bulk.serve,
-                                     on_relay=relay_server.take, join_server=join_server,
-                                     on_data=self.worker_peers.take,
-                                     on_secret=None if secret is None else partial(
-                                         secret.answer, lambda: self.inviting.standing()))
+        self.listener = PeerListener(
+            me,
+            self.roster.directory,
+            on_control=self.links.serve,
+            on_bulk=bulk.serve,
+            on_relay=relay_server.take,
+            join_server=join_server,
+            on_data=self.worker_peers.take,
+            on_secret=None if secret is None else partial(secret.answer, lambda: self.inviting.standing()),
+        )
 
     def make_services(self, run_name: str, log_fd: int | None) -> None:
         """Creates the remaining components. With the constructor, this would be too long a step of the event loop."""
-        self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
-                           lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
+        self.epoch = Epoch(
+            self.driver,
+            self.me,
+            lambda: self.state.machine.settings.level,
+            lambda: self.state.machine.members.epoch(self.me),
+            lambda: self.duties.level_due(),
+        )
         self.state.subscribe(self.epoch.applied, [ExpireMember])
-        self.admitting: Admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
-                                              self.keys.present, now_ms, self._is_dead, self.authority)
-        self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
-                               self.authority, self._reloads, now_ms)
+        self.admitting: Admitting = Admitting(
+            self.state, self.epoch, self.data_dir.certificates, self.keys.present, now_ms, self._is_dead, self.authority
+        )
+        self.renewal = Renewal(
+            self.seed.cluster_id,
+            self.me,
+            self.data_dir.certificates,
+            self.state,
+            self.epoch,
+            self.authority,
+            self._reloads,
+            now_ms,
+        )
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
-        self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
-                             lambda user, login: limit_waiter.wait(user, login))
-        self.in_use = in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current,
-                                     self.fetcher.read)
+        self.logins = Logins(
+            self.state, self.epoch, self.me, self.keys.present, lambda user, login: limit_waiter.wait(user, login)
+        )
+        self.in_use = in_use = InUse(
+            self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read
+        )
         self.outgoing = OutgoingCopies(self.pool.chain, self.links.hears, self.storage.read_unverified)
         incoming = IncomingCopies(self.storage.index, self.local_chunks, self.deduplicator)
-        self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
-                             self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
-                             self.outgoing,
-                             lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
-                             self.presence, self.assurance.extra_copies)
-        surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
-                          self.view.placed, self.deduplicator.shares, self.fetcher.read, self.reference_counts,
-                          lambda: not self._is_joined(), self.data_dir.surplus_mark, self.assurance.is_working)
-        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
-                               surplus, self.fetcher.read, self.reference_counts)
+        self.chunks = Chunks(
+            self.me,
+            self.storage,
+            self.replicator,
+            self.fetcher,
+            self.repairer,
+            self.view.storing,
+            self.view.replicas,
+            self.coverage,
+            self.view.write_quorum,
+            self.deduplicator,
+            in_use,
+            self.outgoing,
+            lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
+            self.presence,
+            self.assurance.extra_copies,
+        )
+        surplus = Surplus(
+            self.me,
+            self.links,
+            self.local_chunks,
+            self.storage,
+            self.state.machine.path,
+            self.view.placed,
+            self.deduplicator.shares,
+            self.fetcher.read,
+            self.reference_counts,
+            lambda: not self._is_joined(),
+            self.data_dir.surplus_mark,
+            self.assurance.is_working,
+        )
+        self.sweeper = Sweeper(
+            self.me,
+            self.state,
+            self.epoch,
+            self.links,
+            self.local_chunks,
+            self.storage,
+            in_use,
+            surplus,
+            self.fetcher.read,
+            self.reference_counts,
+        )
         self.sweeper.has_fork = self.history.has_fork
-        self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,
-                                      lambda: self.state.machine.options.get(GC_AUDIT_KEY), self.outages.audited)
+        self.count_audit = CountAudit(
+            self.reference_counts,
+            self.data_dir.gc_report,
+            self.data_dir.recount,
+            lambda: self.state.machine.options.get(GC_AUDIT_KEY),
+            self.outages.audited,
+        )
         self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
-        self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
-                                 self.vault.content_keys, self.presence)
+        self.contents = Contents(
+            self.me,
+            self.state.machine,
+            self.epoch,
+            self.fetcher,
+            self.coverage,
+            in_use,
+            self.vault.content_keys,
+            self.presence,
+        )
         self.reads = reads = Reads(self.state, self.epoch, self.me)
         self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
-        self.bandwidth = Bandwidth(self.me, self.links, self.driver,
-                                   lambda user: self.state.machine.profiles.rates(user),
-                                   lambda: self.workers.live.values())
+        self.bandwidth = Bandwidth(
+            self.me,
+            self.links,
+            self.driver,
+            lambda user: self.state.machine.profiles.rates(user),
+            lambda: self.workers.live.values(),
+        )
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
         self.open_journals = JournalService(self.state, self.epoch, self.me, reads, self.data_dir, self.poller)
         self.place_cache = PlaceCache(self.storage.index)
         self.local_opens = LocalOpens(self.state, reads, in_use, self.place_cache, self.open_journals)
-        inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
-                                       lambda: self.view.can_store(self.space.takes), self.view.has_witness)
+        inline_uploads = InlineUploads(
+            self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes), self.view.has_witness
+        )
         staged = StagedUploads(self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes))
         self.inline_uploads, self.staged_uploads = inline_uploads, staged
         self.failures = Failures(self.state.machine, self.epoch, self.me)
-        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
-                                            self.links)
+        self.https_services = HttpsServices(
+            self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages, self.links
+        )
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, reads))
         self.failover = Failover(self)
@@ -372,75 +575,157 @@ class Components:
         self.files = Files(self.state, self.epoch, self.chunks, reads, self.inspector)
         self.relays = Relays(lambda: self.workers, self.prefaces, self.roster.peer_addresses)
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
-        self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
-                               lambda: self.workers.live.values())
+        self.logouts = Logouts(
+            self.state.machine, self.epoch, self.me, self.files, self.failures, lambda: self.workers.live.values()
+        )
         probes = WriterProbes(self.state, self.me, self.links, lambda: self.workers.live.values())
         self.rsa_certificates: RsaCertificates = RsaCertificates(
-            self.me, self.state, self.epoch, self.vault, self.view.has_quorum, lambda: self.ports.certificates)
-        self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
-                                 self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures,
-                                 [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
-                                  self.place_cache, probes, self.rsa_certificates, staged])
+            self.me, self.state, self.epoch, self.vault, self.view.has_quorum, lambda: self.ports.certificates
+        )
+        self.dispatch = Dispatch(
+            self.epoch,
+            self.logins,
+            self.logouts,
+            self.files,
+            self.chunks,
+            self.bandwidth,
+            self._greet,
+            lambda: self.worker_settings.settled(),
+            self.local_opens,
+            inline_uploads,
+            self.failures,
+            [
+                *self.https_services.handlers,
+                self.relays,
+                self.ftp_logins,
+                self.outgoing,
+                incoming,
+                self.place_cache,
+                probes,
+                self.rsa_certificates,
+                staged,
+            ],
+        )
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers: Workers = Workers(
-            self.settings.worker_count, self.dispatch.handle, self._worker_gone,
+            self.settings.worker_count,
+            self.dispatch.handle,
+            self._worker_gone,
             lambda start: f"worker{run_name}x{start}",
             ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
-            log_fd, (self.board.descriptor,), self.poller)
+            log_fd,
+            (self.board.descriptor,),
+            self.poller,
+        )
         self.worker_settings: WorkerSettings = WorkerSettings(
-            self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+            self.state, self.keys.host_keys, self.vault.content_keys, self.workers
+        )
         self.ports: ClientPorts = ClientPorts(self, self.logins.queue.pending)
-        self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
-                                 self.is_leader, self.ports.check_names, now_ms, self.driver.cluster_time_ms)
+        self.rollover = Rollover(
+            self.me,
+            self.state,
+            self.epoch,
+            self.authority,
+            self.renewal,
+            self.keys.present,
+            self.is_leader,
+            self.ports.check_names,
+            now_ms,
+            self.driver.cluster_time_ms,
+        )
         limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
-            self.me, self.state.machine, self.links, self.epoch, self.workers,
-            self.ports.sftp.origins, self._is_dead, lambda member: member in self.view.assessment.failing)
+            self.me,
+            self.state.machine,
+            self.links,
+            self.epoch,
+            self.workers,
+            self.ports.sftp.origins,
+            self._is_dead,
+            lambda member: member in self.view.assessment.failing,
+        )
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
-        self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.lost, self.me,
-                                                 lambda: self.view.assessment.avoided,
-                                                 lambda: self.view.distances.outlying)
+        self.duties: LeaderDuties = LeaderDuties(
+            self.driver,
+            self.state,
+            bootstrap,
+            self.view.lost,
+            self.me,
+            lambda: self.view.assessment.avoided,
+            lambda: self.view.distances.outlying,
+        )
         self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
-        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer, self.view.states,
-                                 self.features.get(BackupFeature).lacks_share, self.duties.nominate,
-                                 self.distance_monitor.keep_leader)
+        self.handover = Handover(
+            self.me,
+            self.links,
+            self.driver,
+            self.roster,
+            self.repairer,
+            self.view.states,
+            self.features.get(BackupFeature).lacks_share,
+            self.duties.nominate,
+            self.distance_monitor.keep_leader,
+        )
         self.confirmation = Confirmation(
-            self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
-            lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
+            self.me,
+            self.logged,
+            lambda: self.state.applied,
+            self.view.placed,
+            self.handover.markers,
+            lambda chunk_id: self.view.takers(chunk_id, self.space.takes),
+            self.coverage.ensure_chunks,
+        )
         # If this node's disk does not respond, its clients are better served by another member.
-        self.watch = QuorumWatch(self.epoch, lambda: self.view.has_quorum() and self.space.answers(),
-                                 self.workers.kill_all_sessions)
-        self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
-                                   lambda: self.measured.bytes_per_s, self.repairer.damaged)
-        self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
-                                  self.authority.for_ports)
+        self.watch = QuorumWatch(
+            self.epoch, lambda: self.view.has_quorum() and self.space.answers(), self.workers.kill_all_sessions
+        )
+        self.reclaimer = Reclaimer(
+            self.storage,
+            lambda: list(self.workers.live.values()),
+            self.chunks.uploads_of,
+            lambda: self.measured.bytes_per_s,
+            self.repairer.damaged,
+        )
+        self.admin_tls = AdminTls(
+            self.settings, self.data_dir, self.listeners.admin.getsockname()[0], self.authority.for_ports
+        )
         self.inviting: Inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
 
     def _load(self) -> Load:
         """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
-            self.measured, sessions=self.workers.load, applied_index=self.state.applied,
+            self.measured,
+            sessions=self.workers.load,
+            applied_index=self.state.applied,
             missing_chunks=max(self.repairer.lacking, self.measured.missing_chunks) + self.replicator.owed,
             share=self.assurance.share,
-            has_broken_link=self.assurance.has_broken_link, position=self.distance_monitor.position,
-            activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
+            has_broken_link=self.assurance.has_broken_link,
+            position=self.distance_monitor.position,
+            activity=self.pressure.activity(*self.view.arrivals()),
+            work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
-            https_port=self.settings.https_port, https_audience=self.ports.audience,
+            https_port=self.settings.https_port,
+            https_audience=self.ports.audience,
             shortage=self.reserve.shortage,
             ftps_audience=self.ports.ftp_routing.audience,
-            has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
-            and self.epoch.is_valid and self._is_joined())
+            has_quorum=self.serving.is_set()
+            and bool(self.workers.live)
+            and self.view.has_quorum()
+            and self.epoch.is_valid
+            and self._is_joined(),
+        )
 
     def certificate_expiries(self) -> dict[str, Validity]:
         """Returns the validity of the certificates of this node's ports and of the CA, by description."""
         name, authority = self.settings.name, self.authority
-        return {f"the certificate of {name}'s admin port": self.admin_tls.validity,
-                f"the certificate of {name}'s {self.ports.certificate_protocol} port": self.ports.validity,
-                "the certificate of the cluster's authority": Validity(0, authority.switch_ms() or authority.end_ms())}
+        return {
+            f"the certificate of {name}'s admin port": self.admin_tls.validity,
+            f"the certificate of {name}'s {self.ports.certificate_protocol} port": self.ports.validity,
+            "the certificate of the cluster's authority": Validity(0, authority.switch_ms() or authority.end_ms()),
+        }
 
     def mode(self) -> str:
         """Returns this member's mode, such as "witness"."""
@@ -472,15 +757,20 @@ class Components:
 
     async def copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
         """Counts the copies on the other members, including those that are leaving."""
-        return await self.locator.copies(ids, [m.id for m in self.view.members()
-                                               if m.id != self.me and self.view.alive(m.id)], presumed)
+        return await self.locator.copies(
+            ids, [m.id for m in self.view.members() if m.id != self.me and self.view.alive(m.id)], presumed
+        )
 
     def placing(self) -> Placing:
         """Returns the inputs that currently determine the owners of chunks."""
         storing = self.view.storing()
-        return Placing(self.view.members(), storing, self.view.replicas(),
-                       frozenset(member.id for member in storing if not self.space.takes(member.id)),
-                       self.restore_source.in_backup if self.restore_source.is_active else None)
+        return Placing(
+            self.view.members(),
+            storing,
+            self.view.replicas(),
+            frozenset(member.id for member in storing if not self.space.takes(member.id)),
+            self.restore_source.in_backup if self.restore_source.is_active else None,
+        )
 
     def _link_up(self, member: str) -> None:
         self.driver.peer_connected(member)
@@ -536,10 +826,19 @@ class Components:
 
     def _greet(self, worker: Worker) -> Greeting:
         self.worker_peers.greet(worker)
-        return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
-                        self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
-                        self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path,
-                        (self.settings.proxy, self.settings.proxy_password_file, *self.settings.proxy_bypass))
+        return Greeting(
+            self.settings.name,
+            self.worker_settings.greet(worker),
+            str(self.data_dir.chunks),
+            worker.name,
+            self.settings.segment_bytes,
+            WINDOW_CHUNKS,
+            f"raftmft_{__version__}",
+            self.settings.traces_endpoint,
+            self.board.descriptor,
+            self.state.machine.path,
+            (self.settings.proxy, self.settings.proxy_password_file, *self.settings.proxy_bypass),
+        )
 
     async def _worker_gone(self, worker: Worker) -> None:
         check_exit(worker, self.data_dir.chunks)

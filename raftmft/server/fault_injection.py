@@ -21,8 +21,13 @@ from raftmft.wire.worker.control import DelaySyncs
 
 def fault_injectors(node: Components) -> dict[str, faults.Harm]:
     """Returns a function for each kind of fault that this node supports. Only a dev cluster supports partitions."""
-    found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill,
-             faults.SLOW_DISK: _slow_down}
+    found = {
+        faults.KILL: _kill,
+        faults.RESTART: _restart,
+        faults.PAUSE: _pause,
+        faults.DISK_FULL: _fill,
+        faults.SLOW_DISK: _slow_down,
+    }
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
         found[faults.PARTITION] = _cut_off
     return {kind: partial(inject, node) for kind, inject in found.items()}

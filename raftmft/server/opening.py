@@ -47,8 +47,9 @@ class NodeFiles:
         """Makes this process's segment names differ from those of earlier processes."""
         self.repair_mark = Marker(data_dir.repair_mark)
         with _reported("indexing the chunk store"):
-            self.storage = SegmentStore(data_dir.chunks, f"node{self.run_name}", settings.segment_bytes,
-                                        on_lost=self.repair_mark.reset)
+            self.storage = SegmentStore(
+                data_dir.chunks, f"node{self.run_name}", settings.segment_bytes, on_lost=self.repair_mark.reset
+            )
         try:
             with _reported("reading the Raft log"):
                 opener = LogOpener(data_dir, lambda: nullcontext(self.storage))

@@ -65,8 +65,9 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
         if is_scaled_in:
             log.info("this member has left its cluster; waiting for Kubernetes to stop the container")
             time.sleep(MAX_HOOK_WAIT_S)  # SIGTERM exits with code 0 (cli/server/node.py).
-        raise MemberRemoved("this member was removed from its cluster; after a restart, the node joins as a new "
-                            "member") from None
+        raise MemberRemoved(
+            "this member was removed from its cluster; after a restart, the node joins as a new member"
+        ) from None
 
 
 def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery | None = None) -> int:
@@ -81,8 +82,12 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     data_dir.check_owner()
     settings = load(data_dir.path)
     if settings.traces_endpoint:
-        traces.start(settings.traces_endpoint, "raftmft-node", settings.name,
-                     (settings.proxy, settings.proxy_password_file, *settings.proxy_bypass))
+        traces.start(
+            settings.traces_endpoint,
+            "raftmft-node",
+            settings.name,
+            (settings.proxy, settings.proxy_password_file, *settings.proxy_bypass),
+        )
     raise_file_limit()
     data_dir.lock()
     log_file = LogFile(data_dir.path / settings.log_file) if settings.log_file else None
@@ -103,11 +108,15 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
                 if not settings.heal:
                     raise
                 if write_record(data_dir, damage) is None:
-                    raise CorruptFile(f"{damage.what}; nothing was changed. This member knows no other member: run "
-                                      "raftmft recover --dry-run to see what can be saved, or restore a backup"
-                                      ) from None
-                log.error("this member is damaged: %s. Asking the other members to readmit it with a new identity; "
-                          "its content is kept", damage.what)
+                    raise CorruptFile(
+                        f"{damage.what}; nothing was changed. This member knows no other member: run "
+                        "raftmft recover --dry-run to see what can be saved, or restore a backup"
+                    ) from None
+                log.error(
+                    "this member is damaged: %s. Asking the other members to readmit it with a new identity; "
+                    "its content is kept",
+                    damage.what,
+                )
     except BaseExceptionGroup as group:
         known, other = group.split((RaftmftError, OSError))
         if other is not None or known is None:
@@ -136,6 +145,7 @@ def _exiting_on_signals(data_dir: DataDir) -> Iterator[None]:
 
     Nothing is unwound, so the files are left as after a kill, which every step of opening them survives.
     """
+
     def leave(number: int, _: object) -> None:
         log.info("%s: exiting; the next start completes any unfinished work", signal.Signals(number).name)
         _remove_process_files(data_dir)
@@ -149,8 +159,13 @@ def _exiting_on_signals(data_dir: DataDir) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
-              secret: Discovery | None) -> None:
+def _run_once(
+    data_dir: DataDir,
+    settings: Settings,
+    drain_timeout_s: int | None,
+    log_file: LogFile | None,
+    secret: Discovery | None,
+) -> None:
     """Runs the node until it is asked to stop. Raises PromisesLost, before anything starts, if its log is damaged."""
     restore_identity_files(data_dir)
     refuse_diverged_state(data_dir)
@@ -196,8 +211,14 @@ async def _rejoin(data_dir: DataDir, settings: Settings, record: RejoinRecord) -
     return done.is_set()
 
 
-async def _serve(opened: NodeFiles, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
-                 log_file: LogFile | None, secret: Discovery | None) -> None:
+async def _serve(
+    opened: NodeFiles,
+    settings: Settings,
+    listeners: Listeners,
+    drain_timeout_s: int | None,
+    log_file: LogFile | None,
+    secret: Discovery | None,
+) -> None:
     # Opening the state removes the clean-stop marker, so from here on a signal must lead to a clean stop.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         state = await trio.to_thread.run_sync(open_state, opened.data_dir)

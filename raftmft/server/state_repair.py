@@ -81,8 +81,10 @@ def refuse_diverged_state(data_dir: DataDir) -> None:
     if (last.cluster_id, last.member) != (seed.cluster_id, seed.me):
         return
     if len(_recent(incidents)) > MAX_REPAIRS:
-        raise RaftmftError(f"{last.what}, although the state was replaced {MAX_REPAIRS} times within a day; check this "
-                           "host's memory, disk and installation, then run raftmft join --replace")
+        raise RaftmftError(
+            f"{last.what}, although the state was replaced {MAX_REPAIRS} times within a day; check this "
+            "host's memory, disk and installation, then run raftmft join --replace"
+        )
     try:
         _keep_state(data_dir)
     except (OSError, RaftmftError) as error:
@@ -129,5 +131,6 @@ def _keep_state(data_dir: DataDir) -> None:
     for path in (state, Path(f"{state}-wal")):
         if path.exists():
             shutil.move(path, folder / path.name)
-    log.warning("the differing state is kept in %s for diagnosis, and can be deleted", folder,
-                extra=fields(file=folder))
+    log.warning(
+        "the differing state is kept in %s for diagnosis, and can be deleted", folder, extra=fields(file=folder)
+    )

@@ -78,8 +78,10 @@ class StoredTable(ChunkTable):
         self._announce()
         if self._buffered >= BUFFERED * (MAX_BUFFERS_FREEING if frees_space else MAX_BUFFERS_ADDING):
             self._failed_at = 0
-            raise StoreFull(f"{self._files.directory}: the chunk index cannot be written because the disk is full or "
-                            "too slow; free space or check the disk")
+            raise StoreFull(
+                f"{self._files.directory}: the chunk index cannot be written because the disk is full or "
+                "too slow; free space or check the disk"
+            )
 
     def maintain(self) -> bool:
         """Does the most urgent step of the pending work, and returns False if there was none. It blocks."""
@@ -186,11 +188,16 @@ class StoredTable(ChunkTable):
             self._frozen, self._buffer = self._buffer, self._frozen
             buffered, logged, garbage = self._buffered, len(self._unlogged), self._garbage.copy()
             lengths = list(map(len, garbage.values()))  # the arrays are only appended to, or replaced
-            state = {"segments": self.segments.dump(), "position": self.position, "checked": self.checked,
-                     "arrivals": bytes(self._arrivals)}
+            state = {
+                "segments": self.segments.dump(),
+                "position": self.position,
+                "checked": self.checked,
+                "arrivals": bytes(self._arrivals),
+            }
         try:
-            state["garbage"] = {name: pack_numbers(garbage[name][:length])
-                                for name, length in zip(garbage, lengths, strict=True)}
+            state["garbage"] = {
+                name: pack_numbers(garbage[name][:length]) for name, length in zip(garbage, lengths, strict=True)
+            }
             while low < PREFIXES:
                 high = runs.page_end(small, low, buffered)
                 writer.add(runs.page(small, runs.buffered_in(self._frozen, low, high), low, high))

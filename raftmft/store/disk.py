@@ -1,5 +1,4 @@
-"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation (reclaim.py).
-"""
+"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation (reclaim.py)."""
 
 from __future__ import annotations
 
@@ -20,9 +19,16 @@ MOVED = ".moved"
 class SegmentStore:
     """Stores chunks on disk. All methods block and may be called from any thread."""
 
-    def __init__(self, directory: str | os.PathLike[str], writer: str = "node", segment_size: int = SEGMENT_SIZE,
-                 *, reserve_bytes: int | None = None, on_lost: Callable[[], None] = lambda: None,
-                 punches: bool = True) -> None:
+    def __init__(
+        self,
+        directory: str | os.PathLike[str],
+        writer: str = "node",
+        segment_size: int = SEGMENT_SIZE,
+        *,
+        reserve_bytes: int | None = None,
+        on_lost: Callable[[], None] = lambda: None,
+        punches: bool = True,
+    ) -> None:
         """Opens the directory. See ChunkIndex for `on_lost` and for errors. `punches` allows punching holes in files.
 
         The attribute `on_waste` may be set to a callback, which `drop` calls in its caller's thread.
@@ -30,19 +36,29 @@ class SegmentStore:
         self.directory = os.fspath(directory)
         self.index = ChunkIndex(directory, on_lost=on_lost, persistent=True)
         self.reader = SegmentReader(directory)
-        self.writer = SegmentWriter(directory, writer, segment_size, reserve_bytes=reserve_bytes,
-                                    last_number=last_number(self.index.segments.names, writer))
+        self.writer = SegmentWriter(
+            directory,
+            writer,
+            segment_size,
+            reserve_bytes=reserve_bytes,
+            last_number=last_number(self.index.segments.names, writer),
+        )
         self.on_waste: Callable[[], None] = lambda: None
         self._forgotten: dict[Location, bytes] = {}
         self.damaged = 0
         """The number of copies that were found to be damaged."""
         self.space = Space(self.directory, self.index, self.writer.segment_size)
         mover = SegmentWriter(  # only this writer may use the reserved segment (reserve.py)
-            directory, writer + MOVED, segment_size, last_number=last_number(self.index.segments.names, writer + MOVED),
+            directory,
+            writer + MOVED,
+            segment_size,
+            last_number=last_number(self.index.segments.names, writer + MOVED),
             reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size),
-            uses_reserve=reserve_bytes is None)
-        self.reclaimer = Reclaimer(self.directory, self.index, self.reader, self.space, mover, self._forgotten,
-                                   punches=punches)
+            uses_reserve=reserve_bytes is None,
+        )
+        self.reclaimer = Reclaimer(
+            self.directory, self.index, self.reader, self.space, mover, self._forgotten, punches=punches
+        )
 
     def __len__(self) -> int:
         """Returns the number of stored copies. A chunk that was stored twice counts twice."""
@@ -76,8 +92,10 @@ class SegmentStore:
         while rest := chunks[len(locations) :]:
             self.index.require_space(may_write=True)  # batches can arrive faster than the keeper writes
             some = self.writer.append_some(rest)
-            self.index.add_new(some[0].segment, [(chunk_id, one.offset, one.length)
-                                                 for (chunk_id, _), one in zip(rest, some, strict=False)])
+            self.index.add_new(
+                some[0].segment,
+                [(chunk_id, one.offset, one.length) for (chunk_id, _), one in zip(rest, some, strict=False)],
+            )
             locations += some
         return locations
 

@@ -52,8 +52,13 @@ def try_lock(fd: int) -> bool:
 def list_segments(directory: str, writer: str = "") -> list[str]:
     """Returns the sorted names of all segments, or of one writer's. Reads the whole directory."""
     with os.scandir(directory) as found:
-        return sorted(one.name for one in found if one.name.startswith(writer)
-                      and (parsed := format.parse_segment_name(one.name)) and writer in ("", parsed[0]))
+        return sorted(
+            one.name
+            for one in found
+            if one.name.startswith(writer)
+            and (parsed := format.parse_segment_name(one.name))
+            and writer in ("", parsed[0])
+        )
 
 
 def pwrite_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> None:
@@ -112,7 +117,7 @@ def fill_cache(fd: int, start: int, least: int, most: int) -> int:
     small write to existing pages is 10 to 20% faster, including its share of the fdatasync.
     """
     while start < least:
-        done = os.preadv(fd, [_READ_AWAY[:min(most - start, FILLED - start % FILLED)]], start)
+        done = os.preadv(fd, [_READ_AWAY[: min(most - start, FILLED - start % FILLED)]], start)
         if not done:
             return least  # the file is shorter than expected, so the write creates its own pages
         start += done
@@ -138,7 +143,7 @@ def write_hint(directory: str, segment: str, hint: Hint) -> None:
     try:
         content = memoryview(format.pack_hint(hint))
         while content:
-            content = content[os.write(out, content):]
+            content = content[os.write(out, content) :]
         os.fsync(out)
     except BaseException:
         os.unlink(temporary)

@@ -60,8 +60,7 @@ Entry = tuple[bytes, int, int]
 
 
 class Location(NamedTuple):
-    """The location of a chunk's data: the segment's file name, and the offset (after the header) and length in bytes.
-    """
+    """The location of a chunk's data: the segment's file name, and the offset (after the header) and length in bytes."""
 
     segment: str
     offset: int
@@ -161,7 +160,7 @@ def hint_name(segment: str) -> str:
 
 def pack_segment_header(salt: bytes) -> bytes:
     """Returns a segment's header."""
-    head = _SEGMENT.pack(SEGMENT_MAGIC, VERSION, salt, 0)[:-_CRC.size]
+    head = _SEGMENT.pack(SEGMENT_MAGIC, VERSION, salt, 0)[: -_CRC.size]
     return head + _CRC.pack(zlib.crc32(head))
 
 
@@ -170,11 +169,13 @@ def parse_segment_header(head: bytes, name: str) -> bytes | None:
     if len(head) < SEGMENT_HEADER:
         return None
     magic, version, salt, crc = _SEGMENT.unpack_from(head)
-    if magic != SEGMENT_MAGIC or crc != zlib.crc32(head[:SEGMENT_HEADER - _CRC.size]):
+    if magic != SEGMENT_MAGIC or crc != zlib.crc32(head[: SEGMENT_HEADER - _CRC.size]):
         return None
     if version != VERSION:
-        raise CorruptFile(f"{name} has segment format {version}, but this version supports format {VERSION}: run the "
-                          "version of raftmft that wrote it")
+        raise CorruptFile(
+            f"{name} has segment format {version}, but this version supports format {VERSION}: run the "
+            "version of raftmft that wrote it"
+        )
     return bytes(salt)
 
 
@@ -245,10 +246,11 @@ def parse_hint(content: bytes) -> Hint | None:
     magic, version, count, end, salt = _HINT.unpack_from(content)
     if magic != HINT_MAGIC or version != VERSION or len(content) != _HINT.size + count * HINT_ENTRY + _CRC.size:
         return None
-    if _CRC.unpack_from(content, len(content) - _CRC.size)[0] != zlib.crc32(view[:-_CRC.size]):
+    if _CRC.unpack_from(content, len(content) - _CRC.size)[0] != zlib.crc32(view[: -_CRC.size]):
         return None
-    entries = view[_HINT.size:-_CRC.size]
+    entries = view[_HINT.size : -_CRC.size]
     if content.find(GAP, _HINT.size) >= 0:  # written after a scan by a version that does not know gaps
-        entries = memoryview(b"".join(one for (one,) in struct.iter_unpack(f"{HINT_ENTRY}s", entries)
-                                      if not one.startswith(GAP)))
+        entries = memoryview(
+            b"".join(one for (one,) in struct.iter_unpack(f"{HINT_ENTRY}s", entries) if not one.startswith(GAP))
+        )
     return Hint(entries, end, salt)

@@ -44,8 +44,14 @@ class ChunkIndex(StoredTable):
     The lock `changing` must be held to modify a finished segment or its hint file.
     """
 
-    def __init__(self, directory: str | os.PathLike[str], *, lock_wait_s: float = LOCK_WAIT_S,
-                 on_lost: Callable[[], None] = lambda: None, persistent: bool = False) -> None:
+    def __init__(
+        self,
+        directory: str | os.PathLike[str],
+        *,
+        lock_wait_s: float = LOCK_WAIT_S,
+        on_lost: Callable[[], None] = lambda: None,
+        persistent: bool = False,
+    ) -> None:
         """Opens the directory, and creates it if necessary. Raises OSError, StoreFull if there is no space to build the
         index, or CorruptFile for a segment of another format version.
 
@@ -87,8 +93,12 @@ class ChunkIndex(StoredTable):
         missing = set(self.segments.names).difference(present)
         # A power failure may remove a segment that was never synced, but not one that was finished.
         if lost := [name for name in missing if self.copy_count(name) and self._value(self.segments.seal, name)]:
-            log.error("%d segments are missing from %s, such as %s; their chunks are fetched from other members",
-                      len(lost), self._directory, min(lost))
+            log.error(
+                "%d segments are missing from %s, such as %s; their chunks are fetched from other members",
+                len(lost),
+                self._directory,
+                min(lost),
+            )
             self._on_lost()
         for segment in missing:
             self.gone(segment)
@@ -199,8 +209,15 @@ class ChunkIndex(StoredTable):
             self.load(segment, hint.entries)
         if self.digest(segment) != digest:
             garbage = self.garbage(segment)
-            self.reclaimed(segment, garbage - {fingerprint(*one) for one in format.unpack_entries(hint.entries)
-                                               if fingerprint(*one) in garbage and not self._has(segment, one)})
+            self.reclaimed(
+                segment,
+                garbage
+                - {
+                    fingerprint(*one)
+                    for one in format.unpack_entries(hint.entries)
+                    if fingerprint(*one) in garbage and not self._has(segment, one)
+                },
+            )
         if self.digest(segment) != digest:  # some indexed copies never became durable, or have been reclaimed
             if self._is_opening:
                 self.drop(segment)

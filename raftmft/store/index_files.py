@@ -1,8 +1,8 @@
 """The root and the log of the chunk index (DESIGN.md). Integers are big-endian.
 
-    root     magic "RMFTINDX" | u32 version | msgpack: [name of the log, state] | u32 CRC of all before
-    log      magic "RMFTILOG" | u32 version | records
-    record   u32 length | u32 CRC of the changes, the log's name and the record's offset | changes in msgpack
+root     magic "RMFTINDX" | u32 version | msgpack: [name of the log, state] | u32 CRC of all before
+log      magic "RMFTILOG" | u32 version | records
+record   u32 length | u32 CRC of the changes, the log's name and the record's offset | changes in msgpack
 """
 
 from __future__ import annotations
@@ -103,8 +103,9 @@ class IndexFiles:
             try:
                 os.fsync(directory)
             except OSError as error:
-                raise StoreBroken(f"{self.directory}: fsync failed ({error}); check the disk, then restart the "
-                                  "node") from error
+                raise StoreBroken(
+                    f"{self.directory}: fsync failed ({error}); check the disk, then restart the node"
+                ) from error
         self._log, self.log_bytes = os.path.basename(log), len(_LOG_HEADER)
 
     def unlink_root(self) -> None:

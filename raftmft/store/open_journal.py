@@ -78,14 +78,13 @@ def open_for_writer(path: Path) -> int:
 
 
 def read(path: Path, recorded: int) -> Contents:
-    """Returns the records from the position `recorded` on. Blocks. Raises OSError, or CorruptFile for another version.
-    """
+    """Returns the records from the position `recorded` on. Blocks. Raises OSError, or CorruptFile for another version."""
     with path.open("rb") as file:
         data = pread_readable(file.fileno(), PAGE_BYTES + RING_BYTES, 0)
     lost_bytes = PAGE_BYTES + RING_BYTES - len(data)
     data += bytes(lost_bytes)
     magic, version, cluster_id = _HEADER.unpack_from(data)
-    if magic != MAGIC or _CRC.unpack_from(data, _HEADER.size) != (zlib.crc32(data[:_HEADER.size]),):
+    if magic != MAGIC or _CRC.unpack_from(data, _HEADER.size) != (zlib.crc32(data[: _HEADER.size]),):
         cluster_id = b""
     elif version != VERSION:
         raise CorruptFile(f"{path} has format version {version}, and this program reads version {VERSION}")
@@ -181,8 +180,12 @@ class JournalWriter:
                 pwrite_all(self._fd, data[fitting:], PAGE_BYTES)
         except OSError as error:
             self._has_failed = True
-            log.error("the open journal %s cannot be written (%s); downloads are still recorded, but are slower until "
-                      "this node is restarted", self.name, error)
+            log.error(
+                "the open journal %s cannot be written (%s); downloads are still recorded, but are slower until "
+                "this node is restarted",
+                self.name,
+                error,
+            )
         else:
             self._synced += len(data)
 

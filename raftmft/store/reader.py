@@ -62,7 +62,7 @@ class SegmentReader:
             record = self._pread(location, format.RECORD_HEADER + length, start)
             if not format.header_matches(record, chunk_id, length):
                 raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
-            data = record[format.RECORD_HEADER:]
+            data = record[format.RECORD_HEADER :]
         else:
             self.check(location, chunk_id)
             data = self._pread(location, length, location.offset)
@@ -93,17 +93,17 @@ class SegmentReader:
             return None
         finally:
             self._lock.release()
-        if size != wanted or not format.header_matches(bytes(record[:format.RECORD_HEADER]), chunk_id, length):
+        if size != wanted or not format.header_matches(bytes(record[: format.RECORD_HEADER]), chunk_id, length):
             return None
-        data = record[format.RECORD_HEADER:]
+        data = record[format.RECORD_HEADER :]
         return data if not verifies or blake3(data).digest() == chunk_id else None
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
         """Like `read`, but reads into `room`, a buffer of CHUNK_MEMORY. Reusing it invalidates the result."""
         length, start = location.length, location.offset - format.RECORD_HEADER
         record = self._pread(location, format.RECORD_HEADER + length, start, room)
-        data = record[format.RECORD_HEADER:]
-        if not format.header_matches(bytes(record[:format.RECORD_HEADER]), chunk_id, length):
+        data = record[format.RECORD_HEADER :]
+        if not format.header_matches(bytes(record[: format.RECORD_HEADER]), chunk_id, length):
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
         if len(data) != length or blake3(data).digest() != chunk_id:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
@@ -127,7 +127,8 @@ class SegmentReader:
         groups: list[list[tuple[int, int, int]]] = []
         current, end = "", 0
         for segment, offset, length, number in sorted(
-                [(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)]):
+            [(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)]
+        ):
             if segment != current or offset > end + MAX_SKIPPED:
                 groups.append([])
             current, end = segment, offset + length
@@ -179,7 +180,8 @@ class SegmentReader:
                     os.fdatasync(fd)
                 except OSError as error:
                     raise StoreBroken(
-                        f"{segment}: fdatasync failed ({error}); check the disk, then restart the node") from error
+                        f"{segment}: fdatasync failed ({error}); check the disk, then restart the node"
+                    ) from error
                 if os.path.exists(os.path.join(self._directory, format.hint_name(segment))):
                     os.close(self._synced.pop(segment))  # the process that finished the segment synced all of it
 

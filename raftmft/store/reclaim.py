@@ -101,10 +101,19 @@ class Reclaimer:
     unindexed chunks are garbage. Both are called from the thread.
     """
 
-    def __init__(self, directory: str, index: ChunkIndex, reader: SegmentReader, space: Space,
-                 writer: SegmentWriter, forgotten: dict[Location, bytes], *, punches: bool,
-                 on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
-                 is_settled: Callable[[str], bool] = lambda segment: False) -> None:
+    def __init__(
+        self,
+        directory: str,
+        index: ChunkIndex,
+        reader: SegmentReader,
+        space: Space,
+        writer: SegmentWriter,
+        forgotten: dict[Location, bytes],
+        *,
+        punches: bool,
+        on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
+        is_settled: Callable[[str], bool] = lambda segment: False,
+    ) -> None:
         self._directory, self._index, self._reader, self._space = directory, index, reader, space
         self._writer, self._forgotten, self._punches = writer, forgotten, punches
         self.on_damaged, self.is_settled = on_damaged, is_settled
@@ -260,8 +269,7 @@ class Reclaimer:
         return True
 
     def _move(self, segment: str, pace: Pace) -> None:
-        """Copies the live chunks to another segment and gives up the old copies. After an error, only some are moved.
-        """
+        """Copies the live chunks to another segment and gives up the old copies. After an error, only some are moved."""
         hint = files.read_hint(self._directory, segment)
         moved: list[tuple[bytes, Location, Location]] = []
         size = 0

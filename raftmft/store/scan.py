@@ -97,7 +97,7 @@ def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | N
         window = files.pread_readable(fd, SEARCH_WINDOW + format.RECORD_HEADER, position)
         at = window.find(format.RECORD_MAGIC)
         while at >= 0:
-            record = codec.parse(window[at:at + format.RECORD_HEADER], position + at)
+            record = codec.parse(window[at : at + format.RECORD_HEADER], position + at)
             if record is not None and record.offset + record.length <= size:
                 return record
             at = window.find(format.RECORD_MAGIC, at + 1)

@@ -87,8 +87,10 @@ class Space:
     def open_segments(self) -> dict[str, tuple[int, int]]:
         """Returns the bytes that were given up, and the total waste, for each unfinished segment."""
         with self._lock:
-            return {name: (self._index.garbage_bytes(name), taken - self._index.live_bytes(name))
-                    for name, taken in self._update().items()}
+            return {
+                name: (self._index.garbage_bytes(name), taken - self._index.live_bytes(name))
+                for name, taken in self._update().items()
+            }
 
     def due(self) -> str | None:
         """Returns a finished segment that is worth reclaiming: one without live chunks, or the one with most waste."""
@@ -190,9 +192,12 @@ class Space:
         if at_start:  # Otherwise, each start would revisit all segments for the waste around their holes.
             growth = garbage
         if live != live_then and (
-                not live or segment in self._joined or growth > max(SLACK, live * WORTH)
-                or waste > max(SLACK, live * MOST)
-                or (index.garbage_count > MAX_GARBAGE and index.has_much_garbage(segment))):
+            not live
+            or segment in self._joined
+            or growth > max(SLACK, live * WORTH)
+            or waste > max(SLACK, live * MOST)
+            or (index.garbage_count > MAX_GARBAGE and index.has_much_garbage(segment))
+        ):
             self._due[segment] = (live > 0, -waste, segment)
             heapq.heappush(self._heap, self._due[segment])
             if len(self._heap) > 2 * len(self._due):

@@ -341,10 +341,15 @@ class ChunkTable:
     def entries_in(self, segment: str) -> list[Entry]:
         """Returns the segment's indexed copies, sorted by offset. Reads the whole table."""
         number = self._value(self.segments.number, segment).to_bytes(4, "big")
-        found = [ENTRY.unpack(entry) for entries in self._pages(0, PREFIXES) for entry in entries
-                 if entry[runs.SEGMENT_NUMBER] == number]
-        return sorted(((chunk_id, offset, length >> 1) for chunk_id, _, _, offset, length in found),
-                      key=lambda entry: entry[1])
+        found = [
+            ENTRY.unpack(entry)
+            for entries in self._pages(0, PREFIXES)
+            for entry in entries
+            if entry[runs.SEGMENT_NUMBER] == number
+        ]
+        return sorted(
+            ((chunk_id, offset, length >> 1) for chunk_id, _, _, offset, length in found), key=lambda entry: entry[1]
+        )
 
     def _ids(self, low: int, end: int) -> Iterator[bytes]:
         for entries in self._pages(low, end):
@@ -390,7 +395,8 @@ class ChunkTable:
                 self._arrivals += chunk_id
             shard = self._buffer[chunk_id[0]]
             shard[chunk_id] = shard.get(chunk_id, b"") + ENTRY.pack(
-                chunk_id, position, segments.number[row], offset, length << 1)
+                chunk_id, position, segments.number[row], offset, length << 1
+            )
             size += format.record_size(length)
             digest += fingerprint(chunk_id, offset, length)
         if len(self._arrivals) > MAX_ARRIVALS * ID_SIZE:
@@ -403,8 +409,9 @@ class ChunkTable:
         shard, length = self._buffer[chunk_id[0]], length >> 1
         shard[chunk_id] = shard.get(chunk_id, b"") + runs.removal_of(entry)
         self._buffered += 1
-        self._account(self.segments.row(segment), -1, -format.record_size(length),
-                      -fingerprint(chunk_id, offset, length))
+        self._account(
+            self.segments.row(segment), -1, -format.record_size(length), -fingerprint(chunk_id, offset, length)
+        )
 
     def _apply_bury(self, segment: str, garbage: int, length: int) -> None:
         row = self.segments.row(segment, create=True)
@@ -424,8 +431,12 @@ class ChunkTable:
 
     def _apply_drop(self, segment: str) -> None:
         segments, row = self.segments, self.segments.row(segment, create=True)
-        self._account(row, -segments.copies[row], -segments.live_bytes[row],
-                      sum(self._garbage.get(segment, ())) - segments.digest[row])
+        self._account(
+            row,
+            -segments.copies[row],
+            -segments.live_bytes[row],
+            sum(self._garbage.get(segment, ())) - segments.digest[row],
+        )
         segments.renumber(row)
 
     def _apply_gone(self, segment: str) -> None:
@@ -452,8 +463,15 @@ class ChunkTable:
         self.changed.add(segments.names[row])
 
     _APPLY: dict[int, Callable[..., None]] = {
-        _ADD: _apply_add, _REMOVE: _apply_remove, _BURY: _apply_bury, _RECLAIMED: _apply_reclaimed, _DROP: _apply_drop,
-        _GONE: _apply_gone, _SEAL: _apply_seal, _CHECKED: _apply_checked}
+        _ADD: _apply_add,
+        _REMOVE: _apply_remove,
+        _BURY: _apply_bury,
+        _RECLAIMED: _apply_reclaimed,
+        _DROP: _apply_drop,
+        _GONE: _apply_gone,
+        _SEAL: _apply_seal,
+        _CHECKED: _apply_checked,
+    }
 
 
 def _key(place: Place) -> Location:

@@ -20,8 +20,11 @@ def content_keys(joined: bytes) -> list[bytes]:
     """Returns the secrets for ContentKeys, oldest first, given the unsealed vault."""
     keys = split_keys(joined)
     marker = _marker_position(keys)
-    return [blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() + (WITH_GMAC_NONCES if number > marker else b"")
-            for number, key in enumerate(keys) if number != marker]
+    return [
+        blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() + (WITH_GMAC_NONCES if number > marker else b"")
+        for number, key in enumerate(keys)
+        if number != marker
+    ]
 
 
 def with_new_key(joined: bytes) -> bytes:
@@ -41,5 +44,11 @@ def _marker_for(key: bytes) -> bytes:
 
 def _marker_position(keys: list[bytes]) -> int:
     """Returns the index of the marker, or the number of keys if there is none."""
-    return next((number for number, (key, following) in enumerate(pairwise(keys))
-                 if secrets.compare_digest(key, _marker_for(following))), len(keys))
+    return next(
+        (
+            number
+            for number, (key, following) in enumerate(pairwise(keys))
+            if secrets.compare_digest(key, _marker_for(following))
+        ),
+        len(keys),
+    )

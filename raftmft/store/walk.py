@@ -114,8 +114,11 @@ class SegmentWalk:
             if error.errno not in {*files.UNREADABLE, errno.ENOENT}:
                 raise
             # Read the copies one by one to find the unreadable ones.
-            return run if len(run) == 1 or error.errno == errno.ENOENT else [
-                copy for one in run for copy in self._check([one])]
+            return (
+                run
+                if len(run) == 1 or error.errno == errno.ENOENT
+                else [copy for one in run for copy in self._check([one])]
+            )
         with data:
             suspects = [copy for copy in run if not _is_whole(data, copy, copy[1].offset - begin)]
         return suspects if len(run) == 1 else [copy for one in suspects for copy in self._check([one])]
@@ -160,13 +163,19 @@ class SegmentWalk:
 def _are_near(run: list[Copy], copy: Copy) -> bool:
     """Whether `copy` should share a read with the copies in `run`."""
     last, place = run[-1][1], copy[1]
-    return (len(run) < MAX_COPIES and place.offset - last.offset - last.length <= MAX_GAP
-            and place.offset + place.length - run[0][1].offset + format.RECORD_HEADER <= SPAN)
+    return (
+        len(run) < MAX_COPIES
+        and place.offset - last.offset - last.length <= MAX_GAP
+        and place.offset + place.length - run[0][1].offset + format.RECORD_HEADER <= SPAN
+    )
 
 
 def _is_whole(data: memoryview, copy: Copy, at: int) -> bool:
     """Whether `data` contains the copy's intact record, with the chunk's data at offset `at`."""
     chunk_id, place = copy
     content = data[at : at + place.length]
-    return (len(content) == place.length and blake3(content).digest() == chunk_id
-            and format.header_matches(bytes(data[at - format.RECORD_HEADER : at]), chunk_id, place.length))
+    return (
+        len(content) == place.length
+        and blake3(content).digest() == chunk_id
+        and format.header_matches(bytes(data[at - format.RECORD_HEADER : at]), chunk_id, place.length)
+    )

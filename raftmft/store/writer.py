@@ -63,9 +63,16 @@ class SegmentWriter:
     kernel copies the data.
     """
 
-    def __init__(self, directory: str | os.PathLike[str], writer: str, segment_size: int = SEGMENT_SIZE,
-                 *, reserve_bytes: int | None = None, last_number: int | None = None,
-                 uses_reserve: bool = False) -> None:
+    def __init__(
+        self,
+        directory: str | os.PathLike[str],
+        writer: str,
+        segment_size: int = SEGMENT_SIZE,
+        *,
+        reserve_bytes: int | None = None,
+        last_number: int | None = None,
+        uses_reserve: bool = False,
+    ) -> None:
         """Creates the directory if necessary. The first segment is created by the first append.
 
         `segment_size` is in bytes and is limited to a sixteenth of the disk. The writer leaves `reserve_bytes` free (by
@@ -147,8 +154,11 @@ class SegmentWriter:
                     following = format.aligned(offset + length)
                     if following > limit or len(chunk_id) != ID_SIZE or not 0 < length <= format.MAX_CHUNK:
                         break
-                    parts += (segment.codec.pack(chunk_id, length, end, segment.synced), data,
-                              bytes(following - offset - length))
+                    parts += (
+                        segment.codec.pack(chunk_id, length, end, segment.synced),
+                        data,
+                        bytes(following - offset - length),
+                    )
                     entries += format.pack_entry(chunk_id, offset, length)
                     locations.append(format.make_location((segment.name, offset, length)))
                     end = following
@@ -189,8 +199,9 @@ class SegmentWriter:
                     files.fsync_directory(self._directory)
             except BaseException as error:
                 with self._state:
-                    self._broken = (f"{self._directory}: fdatasync failed ({error}); check the disk, then restart the "
-                                    "node")
+                    self._broken = (
+                        f"{self._directory}: fdatasync failed ({error}); check the disk, then restart the node"
+                    )
                     self._full = full + self._full
                 raise StoreBroken(self._broken) from error
             with self._state:
@@ -249,8 +260,11 @@ class SegmentWriter:
     def _make_space(self, need: int, uses_reserve: bool = False) -> _Segment:
         """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
-        if segment is None or (segment.end + need > self.segment_size and segment.entries) or (
-                segment.count >= MAX_CHUNKS):
+        if (
+            segment is None
+            or (segment.end + need > self.segment_size and segment.entries)
+            or (segment.count >= MAX_CHUNKS)
+        ):
             segment = self._next_segment()
         end = segment.end + need
         if end > segment.allocated and self._preallocates:

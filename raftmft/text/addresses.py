@@ -45,14 +45,19 @@ def host_of(text: str) -> str:
 def address_of(text: str) -> tuple[str, int]:
     """Parses `host:port` or `[IPv6]:port` into (host, port). Raises ConfigError."""
     host, colon, port = text.rpartition(":")
-    if not colon or not re.fullmatch(r"[0-9]{1,5}", port) or not 1 <= int(port) <= 65535 or (
-            ":" in host and not host.startswith("[")):
+    if (
+        not colon
+        or not re.fullmatch(r"[0-9]{1,5}", port)
+        or not 1 <= int(port) <= 65535
+        or (":" in host and not host.startswith("["))
+    ):
         raise ConfigError(f"{_shown(text)} is no address: give HOST:PORT, for IPv6 [ADDRESS]:PORT")
     return host_of(host), int(port)
 
 
 def hosts_of(text: str) -> tuple[str, ...]:
     """Parses a comma-separated list of `host` or `host:port` into distinct, normalized items. Raises ValueError."""
+
     def one(part: str) -> str:
         has_port = ":" in part.rpartition("]")[2] and not is_ipv6(part)
         host, port = address_of(part) if has_port else (host_of(part), 0)
@@ -113,8 +118,13 @@ def is_web_address(text: str, *, has_path: bool = True) -> bool:
     """Returns whether the text is an http or https URL without credentials, a query or a fragment."""
     try:
         url = urlsplit(text)
-        return (url.scheme in ("http", "https") and bool(url.hostname) and url.port != 0
-                and not re.search(r"[\x00-\x20@?#\\]", text) and (has_path or url.path in ("", "/")))
+        return (
+            url.scheme in ("http", "https")
+            and bool(url.hostname)
+            and url.port != 0
+            and not re.search(r"[\x00-\x20@?#\\]", text)
+            and (has_path or url.path in ("", "/"))
+        )
     except ValueError:
         return False
 

@@ -22,13 +22,26 @@ _GROUPED = re.compile(r"[0-9]{1,3}(?:[ _'\u2019\u00a0\u202f][0-9]{3})+(?![0-9])"
 _NUMBER = r"[0-9][0-9.,]*"
 _SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
 _BYTES = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
-    prefix + unit: base ** power for power, prefix in enumerate("kmgt", 1)
-    for unit, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))}
-_SECONDS = {word: seconds for words, seconds in (
-    ("s sec secs second seconds", 1), ("m min mins minute minutes", 60), ("h hr hrs hour hours", 3600),
-    ("d day days", 86_400), ("w wk wks week weeks", 604_800)) for word in words.split()}
-_MONTHS = {word: months for words, months in (("mo mos mon month months", 1), ("y yr yrs year years", 12))
-           for word in words.split()}
+    prefix + unit: base**power
+    for power, prefix in enumerate("kmgt", 1)
+    for unit, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))
+}
+_SECONDS = {
+    word: seconds
+    for words, seconds in (
+        ("s sec secs second seconds", 1),
+        ("m min mins minute minutes", 60),
+        ("h hr hrs hour hours", 3600),
+        ("d day days", 86_400),
+        ("w wk wks week weeks", 604_800),
+    )
+    for word in words.split()
+}
+_MONTHS = {
+    word: months
+    for words, months in (("mo mos mon month months", 1), ("y yr yrs year years", 12))
+    for word in words.split()
+}
 _DAY_S = 86_400
 _YEAR_DAYS = Decimal("365.25")
 _LONGEST_DAYS = (0, 31, 62, 92, 123, 153, 184, 215, 245, 276, 306, 337)
@@ -129,8 +142,9 @@ def moment_of(text: str, now: datetime, *, day: timedelta = timedelta(0), back: 
     except Ambiguous:
         raise
     except (ValueError, OverflowError):
-        raise ValueError(f"{_shown(text)} is not a time; write for example 2027-03-01, 2027-03-01T18:00:00Z (UTC) or "
-                         "30d") from None
+        raise ValueError(
+            f"{_shown(text)} is not a time; write for example 2027-03-01, 2027-03-01T18:00:00Z (UTC) or 30d"
+        ) from None
 
 
 def _days_in(months: Decimal) -> int:
@@ -169,7 +183,7 @@ def _date_and_hour(text: str) -> tuple[str, str]:
             raise Ambiguous(text, f"{year}-{month:0>2}-{day:0>2}", f"{year}-{day:0>2}-{month:0>2}")
     else:
         return text, ""
-    hour = re.sub(r"\s*(UTC|GMT|Z)$", "Z", text[match.end():].strip().removeprefix("T").strip(), flags=re.IGNORECASE)
+    hour = re.sub(r"\s*(UTC|GMT|Z)$", "Z", text[match.end() :].strip().removeprefix("T").strip(), flags=re.IGNORECASE)
     if hour and re.match(r"[0-9]:", hour):
         hour = f"0{hour}"
     return f"{year}-{month:0>2}-{day:0>2}", f"T{hour}" if hour else ""

@@ -17,8 +17,9 @@ def entry_of(text: str) -> str:
     with suppress(ConfigError):
         if ":" not in (name := host_of(text.strip().removeprefix("*.").removeprefix("."))):
             return name.lower().rstrip(".")
-    raise ValueError(f"{text[:64]!a} is not a DNS name, an IP address or a network like 10.0.0.0/8; omit any scheme "
-                     "or port")
+    raise ValueError(
+        f"{text[:64]!a} is not a DNS name, an IP address or a network like 10.0.0.0/8; omit any scheme or port"
+    )
 
 
 def has_name(entries: Sequence[str], host: str) -> bool:
@@ -29,5 +30,6 @@ def has_name(entries: Sequence[str], host: str) -> bool:
 def has_addresses(entries: Sequence[str], addresses: Sequence[str]) -> bool:
     """Returns whether there are addresses, and all of them are in listed networks."""
     networks = [ipaddress.ip_network(entry) for entry in map(entry_of, entries) if "/" in entry]
-    return bool(addresses) and all(any(ipaddress.ip_address(address) in network for network in networks)
-                                   for address in addresses)
+    return bool(addresses) and all(
+        any(ipaddress.ip_address(address) in network for network in networks) for address in addresses
+    )

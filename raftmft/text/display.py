@@ -5,8 +5,10 @@ The state machine uses these functions for audit records and rejections, so thei
 
 from __future__ import annotations
 
-_ESCAPES = {code: f"\\u{code:04x}" for code in (
-    *range(0x00, 0x20), *range(0x7F, 0xA0), 0x200E, 0x200F, *range(0x2028, 0x202F), *range(0x2066, 0x206A))}
+_ESCAPES = {
+    code: f"\\u{code:04x}"
+    for code in (*range(0x00, 0x20), *range(0x7F, 0xA0), 0x200E, 0x200F, *range(0x2028, 0x202F), *range(0x2066, 0x206A))
+}
 
 
 def one_line(text: str) -> str:

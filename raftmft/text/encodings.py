@@ -5,8 +5,13 @@ from __future__ import annotations
 import codecs
 import re
 
-_MARKS = ((codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF32_LE, "utf-32-le"), (codecs.BOM_UTF32_BE, "utf-32-be"),
-          (codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be"))
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32-le"),
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
 _QUOTED = re.compile(r"^(?:[ \t]*>)+[ \t]?|\x1b\[[0-9;]*[A-Za-z]", re.MULTILINE)
 
 
@@ -19,10 +24,10 @@ def text_of_bytes(data: bytes, *, other: str | None = None) -> str:
     """
     mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", _without_mark(data)))
     try:
-        text = data[len(mark):].decode(encoding)
+        text = data[len(mark) :].decode(encoding)
     except UnicodeDecodeError as error:
         if other is None or encoding != "utf-8":
-            line = data[:error.start].count(b"\n") + 1
+            line = data[: error.start].count(b"\n") + 1
             raise ValueError(f"line {line} is no {encoding.upper()} text; save it as UTF-8") from None
         text = data.decode(other, "replace")
     return text.replace("\r\n", "\n").replace("\r", "\n")
@@ -46,6 +51,6 @@ def _without_mark(data: bytes) -> str:
     """Guesses the encoding of data without a byte order mark. In UTF-16, every other byte of ASCII text is zero."""
     for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
         zeros = data[first::2].count(0)
-        if len(data) % 2 == 0 and zeros > len(data) // 4 and data[1 - first::2].count(0) <= zeros // 4:
+        if len(data) % 2 == 0 and zeros > len(data) // 4 and data[1 - first :: 2].count(0) <= zeros // 4:
             return encoding
     return "utf-8"

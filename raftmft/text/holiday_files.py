@@ -27,7 +27,9 @@ KEPT_PAST_DAYS = 366
 MAX_KIND_CHARS, MAX_NAME_CHARS = 40, 80
 _OBSERVANCE = re.compile(
     r"(?:(?:state|local|national|regional|worldwide|united nations) )?observances?(?! of\b)\b.*"
-    r"|(?:gedenktag|celebración|祭日|기념일|ngày lễ kỷ niệm)(?: (?:in|en) .*)?", re.IGNORECASE)
+    r"|(?:gedenktag|celebración|祭日|기념일|ngày lễ kỷ niệm)(?: (?:in|en) .*)?",
+    re.IGNORECASE,
+)
 _GOOGLE_HINT = re.compile(r".*\n.*Google.*>")
 _WORKING_DAY = re.compile(r"[(\uff08]班[)\uff09]|补班|補班")
 _LIST_DAY = re.compile(r"-*[0-9]+[-/.][0-9]|[0-9]{8}|easter[+-]", re.IGNORECASE)
@@ -81,8 +83,9 @@ class _Filters:
         return found
 
 
-def read_holiday_file(text: str, zone: tzinfo, today: date, include: Sequence[str] = (),
-                      exclude: Sequence[str] = ()) -> HolidayFile:
+def read_holiday_file(
+    text: str, zone: tzinfo, today: date, include: Sequence[str] = (), exclude: Sequence[str] = ()
+) -> HolidayFile:
     """Reads an iCalendar file, or a list with a holiday and an optional name on each line. Raises ValueError.
 
     `zone` gives the dates of times in UTC. An entry must match one of `include`, if given, and none of `exclude`.
@@ -101,8 +104,10 @@ def read_holiday_file(text: str, zone: tzinfo, today: date, include: Sequence[st
             for day in set(days) - worked:
                 result.taken.setdefault(day, []).append(entry)
     if len(result.taken) > MAX_HOLIDAYS:
-        raise ValueError(f"there are more than {MAX_HOLIDAYS} holidays; select some with --holiday-include, or write "
-                         "a recurring one without its year")
+        raise ValueError(
+            f"there are more than {MAX_HOLIDAYS} holidays; select some with --holiday-include, or write "
+            "a recurring one without its year"
+        )
     if not result.taken:
         raise ValueError(_why_empty(result, entries))
     result.taken = dict(sorted(result.taken.items()))
@@ -114,8 +119,10 @@ def read_holiday_file(text: str, zone: tzinfo, today: date, include: Sequence[st
 def _why_empty(result: HolidayFile, entries: list[Entry]) -> str:
     if result.left_out:
         reasons = " or ".join(sorted({entry.reason for entry in result.left_out}))
-        return (f"the file has no current holidays, because each entry is {reasons}; select entries with "
-                f"--holiday-include, such as '{result.left_out[0].name}'")
+        return (
+            f"the file has no current holidays, because each entry is {reasons}; select entries with "
+            f"--holiday-include, such as '{result.left_out[0].name}'"
+        )
     if entries:
         return "the file has no current holidays, because it ended more than a year ago; get a newer one"
     return "the file has no current holidays; give an iCalendar file, or one date on each line"
@@ -134,11 +141,19 @@ def _folded(text: str) -> str:
 
 
 def _of_list(text: str, filters: _Filters) -> Iterator[Entry]:
-    lines = [(number, line, comment) for number, whole in enumerate(text.splitlines(), 1)
-             for line, _, comment in [whole.partition("#")] if line.strip()]
+    lines = [
+        (number, line, comment)
+        for number, whole in enumerate(text.splitlines(), 1)
+        for line, _, comment in [whole.partition("#")]
+        if line.strip()
+    ]
     for number, line, comment in lines:
-        joined = re.sub(r" *\.\. *(?=[0-9])|(?<=easter) *([+-]) *(?=[0-9])", lambda match: match[1] or "..", line,
-                        flags=re.IGNORECASE)
+        joined = re.sub(
+            r" *\.\. *(?=[0-9])|(?<=easter) *([+-]) *(?=[0-9])",
+            lambda match: match[1] or "..",
+            line,
+            flags=re.IGNORECASE,
+        )
         words = [word for quoted in re.findall(r"[^\s,;\"]+", joined) if (word := quoted.strip("'"))]
         # Other words name the holiday. "Easter" is such a word if the line has a date.
         days = [word.rstrip(":") for word in words if _LIST_DAY.match(word)]
@@ -151,8 +166,9 @@ def _of_list(text: str, filters: _Filters) -> Iterator[Entry]:
             holidays = holidays_of(days or [line])
         except ValueError as error:
             raise ValueError(f"line {number}: {error}") from None
-        yield Entry(holidays, clipped(name, MAX_NAME_CHARS), "",
-                    filters.reason({"summary": name, "description": comment}, ""))
+        yield Entry(
+            holidays, clipped(name, MAX_NAME_CHARS), "", filters.reason({"summary": name, "description": comment}, "")
+        )
 
 
 def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[Entry]:
@@ -170,8 +186,10 @@ def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Ite
             raise ValueError("the calendar has too many events; export only its holidays") from None
         except ValueError as error:
             if not reason:
-                raise ValueError(f"the event '{name}' {error}; leave it out with --holiday-exclude, and give its "
-                                 "dates with --holiday") from None
+                raise ValueError(
+                    f"the event '{name}' {error}; leave it out with --holiday-exclude, and give its "
+                    "dates with --holiday"
+                ) from None
             days = [""]
         yield Entry(days, name, clipped(texts["kind"], MAX_KIND_CHARS), reason)
 
@@ -194,7 +212,9 @@ def _mark(event: icalendar.Event, texts: dict[str, str], marks_days_off: bool) -
     if special_day == "ALTERNATE-WORKDAY" or _WORKING_DAY.search(texts["summary"]):
         return WORKING_DAY
     labels = [_heading(texts["description"]), *texts["category"].split(",")]
-    is_observance = (any(_OBSERVANCE.fullmatch(label.strip()) for label in labels)
-                     or _GOOGLE_HINT.match(texts["description"][:1000])
-                     or "(not a public holiday)" in texts["summary"].lower())
+    is_observance = (
+        any(_OBSERVANCE.fullmatch(label.strip()) for label in labels)
+        or _GOOGLE_HINT.match(texts["description"][:1000])
+        or "(not a public holiday)" in texts["summary"].lower()
+    )
     return OBSERVANCE if is_observance or (marks_days_off and not special_day) else ""

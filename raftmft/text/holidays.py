@@ -72,8 +72,12 @@ def _days_by_form(year: int) -> dict[str, date]:
 
 def _forms(day: date) -> list[str]:
     weekday, after_easter = WEEKDAYS[day.weekday()], (day - _easter(day.year)).days
-    forms = [day.isoformat(), f"{day:%m-%d}", f"{day:%m}-{_ORDINALS[str((day.day + 6) // 7)]}-{weekday}",
-             f"easter{after_easter:+}" if after_easter else "easter"]
+    forms = [
+        day.isoformat(),
+        f"{day:%m-%d}",
+        f"{day:%m}-{_ORDINALS[str((day.day + 6) // 7)]}-{weekday}",
+        f"easter{after_easter:+}" if after_easter else "easter",
+    ]
     return forms + [f"{day:%m}-last-{weekday}"] * ((day + 7 * _DAY).month != day.month)
 
 
@@ -102,8 +106,10 @@ def _read(text: str) -> list[str]:
         raise
     except ValueError:
         pass
-    raise ValueError(f"'{clipped(text.strip(), 40)}' is not a holiday; write for example 2027-12-24, 12-25 for every "
-                     "year, 12-24..12-31, easter+1 or 05-last-mon")
+    raise ValueError(
+        f"'{clipped(text.strip(), 40)}' is not a holiday; write for example 2027-12-24, 12-25 for every "
+        "year, 12-24..12-31, easter+1 or 05-last-mon"
+    )
 
 
 def _day(text: str) -> tuple[date, bool]:

@@ -85,8 +85,9 @@ class Occurrences:
         """Returns an event's days in the stored forms of holidays. Raises TooMuchWork, or ValueError with a reason."""
         try:
             first, extra = self._span(event)
-            added, omitted = ({self._day(value) for value in event.get(name, "").split(",") if value}
-                              for name in ("RDATE", "EXDATE"))
+            added, omitted = (
+                {self._day(value) for value in event.get(name, "").split(",") if value} for name in ("RDATE", "EXDATE")
+            )
         except (ValueError, KeyError, OverflowError):
             raise ValueError("has an invalid date") from None
         if extra.days >= MAX_RANGE_DAYS:
@@ -105,8 +106,9 @@ class Occurrences:
             else:
                 starts.update(takewhile(lambda day: day <= until, islice(self._repeated(rule, first), rule.count)))
         self._examine(len(starts) * (extra.days + 1))
-        days = {day for start in starts - omitted if start <= date.max - extra
-                for day in days_between(start, start + extra)}
+        days = {
+            day for start in starts - omitted if start <= date.max - extra for day in days_between(start, start + extra)
+        }
         return forms + [day.isoformat() for day in sorted(days) if day >= self._since]
 
     def _span(self, event: Event) -> tuple[date, timedelta]:
@@ -166,10 +168,16 @@ class _Rule:
         self.count = min(int(parts["COUNT"]), MAX_EXAMINED_DAYS) if "COUNT" in parts else None
         self._months, self._month_days, self._positions = (
             [int(number) for number in parts[name].split(",")] if name in parts else []
-            for name in ("BYMONTH", "BYMONTHDAY", "BYSETPOS"))
+            for name in ("BYMONTH", "BYMONTHDAY", "BYSETPOS")
+        )
         self._weekdays = [_weekday(one) for one in parts["BYDAY"].split(",")] if "BYDAY" in parts else []
-        if (parts.keys() - _RULE_PARTS or self._frequency not in ("YEARLY", "MONTHLY", "WEEKLY", "DAILY")
-                or self.interval < 1 or (self.count or 0) < 0 or not all(1 <= one <= 12 for one in self._months)):
+        if (
+            parts.keys() - _RULE_PARTS
+            or self._frequency not in ("YEARLY", "MONTHLY", "WEEKLY", "DAILY")
+            or self.interval < 1
+            or (self.count or 0) < 0
+            or not all(1 <= one <= 12 for one in self._months)
+        ):
             raise ValueError(text)
         if self._frequency == "MONTHLY" and self.interval % 12 == 0:
             self._frequency, self.interval, self._months = "YEARLY", self.interval // 12, [first.month]
@@ -185,8 +193,10 @@ class _Rule:
 
     def _counts_in_year(self) -> bool:
         """Without BYMONTH, "3MO" is the year's third Monday, but some calendars mean that of the first date's month."""
-        return any(nth and _is_nth(nth, self._first.timetuple().tm_yday, 365 + isleap(self._first.year))
-                   for nth, _ in self._weekdays)
+        return any(
+            nth and _is_nth(nth, self._first.timetuple().tm_yday, 365 + isleap(self._first.year))
+            for nth, _ in self._weekdays
+        )
 
     def _form(self) -> str:
         """Returns the stored form of a holiday that is equivalent to this yearly rule, or ""."""
@@ -219,15 +229,21 @@ class _Rule:
     def candidates(self, begin: date, end: date) -> list[date]:
         """Returns the days of a period that are in the rule's months."""
         if self.is_yearly and self._months:
-            return [date(begin.year, month, day + 1) for month in sorted(set(self._months))
-                    for day in range(monthrange(begin.year, month)[1])]
+            return [
+                date(begin.year, month, day + 1)
+                for month in sorted(set(self._months))
+                for day in range(monthrange(begin.year, month)[1])
+            ]
         return [day for day in days_between(begin, end) if not self._months or day.month in self._months]
 
     def selected(self, candidates: list[date]) -> list[date]:
         """Returns the occurrences among the candidates of one period."""
         days = [day for day in candidates if self._matches(day)]
-        return [day for place, day in enumerate(days, 1)
-                if not self._positions or {place, place - len(days) - 1}.intersection(self._positions)]
+        return [
+            day
+            for place, day in enumerate(days, 1)
+            if not self._positions or {place, place - len(days) - 1}.intersection(self._positions)
+        ]
 
     def _matches(self, day: date) -> bool:
         place, length = day.day, monthrange(day.year, day.month)[1]
@@ -235,8 +251,9 @@ class _Rule:
             return False
         if self.is_yearly and not self._months:
             place, length = day.timetuple().tm_yday, 365 + isleap(day.year)
-        return not self._weekdays or any(weekday == day.weekday() and (not nth or _is_nth(nth, place, length))
-                                         for nth, weekday in self._weekdays)
+        return not self._weekdays or any(
+            weekday == day.weekday() and (not nth or _is_nth(nth, place, length)) for nth, weekday in self._weekdays
+        )
 
 
 def _weekday(text: str) -> tuple[int, int]:

@@ -18,7 +18,8 @@ _OUTLOOK_LINK = re.compile(r"<mailto:[^<>]*>(?=>)", re.IGNORECASE)
 _INVISIBLE = dict.fromkeys([0xAD, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF])
 _INTERNATIONAL = re.compile(
     r"[^\x00-\xa0\xad\u061c\u1680\u180e\u2000-\u206f\u3000-\u3002\ud800-\uf8ff\ufe00-\ufe0f\ufeff-\uff20\ufff0-\uffff"
-    r"\U000e0000-\U0010ffff]")
+    r"\U000e0000-\U0010ffff]"
+)
 """A character beyond ASCII, except controls, spaces, invisible marks, and punctuation that word processors add."""
 
 
@@ -100,13 +101,16 @@ def _bare(word: str) -> str:
 
 
 def _normalized(local: str) -> str:
-    return "".join(letter if letter.isascii() or len(letter.lower()) > 1 else letter.lower()
-                   for letter in unicodedata.normalize("NFC", local))
+    return "".join(
+        letter if letter.isascii() or len(letter.lower()) > 1 else letter.lower()
+        for letter in unicodedata.normalize("NFC", local)
+    )
 
 
 def _ascii_domain(domain: str) -> str:
     # Python's codec implements IDNA 2003, which would turn these letters into those of another domain.
     if not {"ß", "ς"}.isdisjoint(domain):
-        return ".".join(label if label.isascii() else f"xn--{label.encode('punycode').decode()}"
-                        for label in domain.split("."))
+        return ".".join(
+            label if label.isascii() else f"xn--{label.encode('punycode').decode()}" for label in domain.split(".")
+        )
     return domain.encode("idna").decode()

@@ -29,8 +29,10 @@ class NameQuery:
         self._literals = {literal for word in words for literal in re.split("[*?]", word)}
         self._parts = [word for word in words if "*" not in word and "?" not in word]
         # fnmatch's expressions do not backtrack over earlier stars, so no pattern takes exponential time.
-        self._patterns = [re.compile(fnmatch.translate((word if "*" in word else f"*{word}*").replace("[", "[[]")))
-                          for word in words.difference(self._parts)]
+        self._patterns = [
+            re.compile(fnmatch.translate((word if "*" in word else f"*{word}*").replace("[", "[[]")))
+            for word in words.difference(self._parts)
+        ]
 
     def may_match(self, names: bytes) -> bool:
         """Returns False only if none of several names matches. They are joined by slashes."""

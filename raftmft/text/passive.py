@@ -20,8 +20,12 @@ LEAST_PORTS = 20
 """With fewer passive ports, simultaneous transfers may fail."""
 LEAST_FAILURES, LEAST_FAILED_SHARE = 2, 0.2
 """Fewer failures are normal, because clients sometimes ask for a port that they do not use."""
-_PRIVATE = tuple(map(ipaddress.IPv4Network, (
-    "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.168.0.0/16")))
+_PRIVATE = tuple(
+    map(
+        ipaddress.IPv4Network,
+        ("10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.168.0.0/16"),
+    )
+)
 
 
 class Advertised(NamedTuple):
@@ -36,8 +40,10 @@ def port_range_of(text: str) -> range:
     match = re.fullmatch(r"\s*([0-9]{1,5})\s*(?:(?:[-:\u2013]|\.\.)\s*([0-9]{1,5})\s*)?", text)
     low, high = (int(match[1]), int(match[2] or match[1])) if match else (0, 0)
     if not LOWEST_PORT <= low <= high <= HIGHEST_PORT:
-        raise ValueError(f'it must be a range like "{DEFAULT_PORTS}" between {LOWEST_PORT} and {HIGHEST_PORT}, not '
-                         f"'{clipped(text, 32)}'")
+        raise ValueError(
+            f'it must be a range like "{DEFAULT_PORTS}" between {LOWEST_PORT} and {HIGHEST_PORT}, not '
+            f"'{clipped(text, 32)}'"
+        )
     return range(low, high + 1)
 
 
@@ -50,8 +56,9 @@ def advertised_of(text: str) -> tuple[Advertised, ...]:
     """Parses a list of HOST and NETWORK=HOST. The most specific network comes first. Raises ValueError."""
     entries = [_entry_of(item) for item in re.findall(r"[^\s,;]+", re.sub(r"\s*=\s*", "=", text))]
     if len({entry.network for entry in entries}) < len(entries):
-        raise ValueError("two addresses apply to the same clients; write all but one as NETWORK=HOST, each with a "
-                         "network of its own")
+        raise ValueError(
+            "two addresses apply to the same clients; write all but one as NETWORK=HOST, each with a network of its own"
+        )
     return tuple(sorted(entries, key=lambda entry: -entry.network.prefixlen))
 
 
@@ -84,8 +91,10 @@ def _entry_of(item: str) -> Advertised:
     except ValueError:
         raise ValueError(f"'{clipped(network, 64)}' is not an IPv4 network like 10.0.0.0/8") from None
     if is_ipv6(entry.host):
-        raise ValueError(f"PASV cannot announce the IPv6 address {entry.host}; remove it, because IPv6 clients use "
-                         "EPSV, which needs no address")
+        raise ValueError(
+            f"PASV cannot announce the IPv6 address {entry.host}; remove it, because IPv6 clients use "
+            "EPSV, which needs no address"
+        )
     return entry
 
 

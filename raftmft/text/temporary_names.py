@@ -10,16 +10,22 @@ from functools import lru_cache
 MAX_PATTERNS = 100
 MAYBE, EXCEPT, NONE = "maybe:", "!", "none"
 _UUID = "????????-????-????-????-????????????"
-DEFAULT = ", ".join((
-    "*.filepart",  # WinSCP
-    "*.partial",  # rclone
-    "*.part",  # the push action and many scripts
-    "*.tmp",
-    "*.writing",  # Spring Integration
-    "*-restic-temp-*",
-    ".in.*",  # lftp
-    # NiFi prepends a dot and Cyberduck appends a UUID. Without an extension, that may be a real name: ".htaccess".
-    ".*.*", f"*.*-{_UUID}", f"{MAYBE}.*", f"{MAYBE}*-{_UUID}"))
+DEFAULT = ", ".join(
+    (
+        "*.filepart",  # WinSCP
+        "*.partial",  # rclone
+        "*.part",  # the push action and many scripts
+        "*.tmp",
+        "*.writing",  # Spring Integration
+        "*-restic-temp-*",
+        ".in.*",  # lftp
+        # NiFi prepends a dot and Cyberduck appends a UUID. Without an extension, that may be a real name: ".htaccess".
+        ".*.*",
+        f"*.*-{_UUID}",
+        f"{MAYBE}.*",
+        f"{MAYBE}*-{_UUID}",
+    )
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +60,11 @@ class TemporaryNames:
 @lru_cache(maxsize=16)
 def _compiled(patterns: tuple[str, ...], prefix: str) -> re.Pattern[str]:
     """Compiles the patterns that have `prefix` into one expression. "" selects the patterns without a prefix."""
-    chosen = [pattern.removeprefix(prefix) for pattern in patterns
-              if pattern.startswith(prefix) and (prefix or not pattern.startswith((MAYBE, EXCEPT)))]
+    chosen = [
+        pattern.removeprefix(prefix)
+        for pattern in patterns
+        if pattern.startswith(prefix) and (prefix or not pattern.startswith((MAYBE, EXCEPT)))
+    ]
     return re.compile("|".join(map(translate, chosen)) or "(?!)")
 
 

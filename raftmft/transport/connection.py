@@ -61,8 +61,9 @@ class ClientConnection(FrameStream):
         self._deadline = self._loop.call_later(DIAL_TIMEOUT_S, self.close, f"no answer in {DIAL_TIMEOUT_S:g} s")
         self.send(data.HELLO, 0, (view().cluster_id, operation))
 
-    def request(self, args: Any, payload: Buffer, is_encrypted: bool,
-                on_progress: OnProgress | None) -> asyncio.Future[Reply]:
+    def request(
+        self, args: Any, payload: Buffer, is_encrypted: bool, on_progress: OnProgress | None
+    ) -> asyncio.Future[Reply]:
         """See Peers.request. The connection must not be closed."""
         answer: asyncio.Future[Reply] = self._loop.create_future()
         if not self.pending:
@@ -91,8 +92,12 @@ class ClientConnection(FrameStream):
             self._companion = await _connect(self.address, self._companion_opening)
             self.limit_window(self._window_bytes)
         except OSError as error:
-            log.warning("cannot open a direct connection to %s, so chunks use TLS: %s", self.member, reason_of(error),
-                        extra=fields(member=self.member))
+            log.warning(
+                "cannot open a direct connection to %s, so chunks use TLS: %s",
+                self.member,
+                reason_of(error),
+                extra=fields(member=self.member),
+            )
 
     def _authenticated(self) -> None:
         if self._view().directory.get(self.fingerprint) != self.member:
@@ -120,7 +125,8 @@ class ClientConnection(FrameStream):
     def _negotiated(self, kind: int, value: Any) -> None:
         match kind, value:
             case data.WELCOME, [int(process), bytes(ticket), *_] if (
-                    0 < process < 1 << 32 and not self._companion_opening):
+                0 < process < 1 << 32 and not self._companion_opening
+            ):
                 self._deadline.cancel()
                 self._companion_opening = data.OPENING.pack(data.MAGIC, process, ticket)
                 self._begin_pairing()
@@ -200,8 +206,13 @@ class Incoming:
 class ServerConnection(FrameStream):
     """A connection that another member's worker has opened. `on_closed` is called with it and the reason."""
 
-    def __init__(self, address: str, operations: Mapping[str, Operation], view: Callable[[], Members],
-                 on_closed: Callable[[ServerConnection, str], None]) -> None:
+    def __init__(
+        self,
+        address: str,
+        operations: Mapping[str, Operation],
+        view: Callable[[], Members],
+        on_closed: Callable[[ServerConnection, str], None],
+    ) -> None:
         super().__init__()
         self.address, self._operations, self._view, self._on_closed = address, operations, view, on_closed
         self.is_direct = view().is_direct
@@ -230,7 +241,8 @@ class ServerConnection(FrameStream):
         # A connection that uses no memory may always continue, so that others cannot starve it.
         operation = self.operation
         return self._blocked is not None or (
-            self._used_bytes > 0 and operation is not None and operation.used_bytes >= operation.max_bytes)
+            self._used_bytes > 0 and operation is not None and operation.used_bytes >= operation.max_bytes
+        )
 
     def _authenticated(self) -> None:
         self.member = self._view().directory.get(self.fingerprint, "")
@@ -256,7 +268,8 @@ class ServerConnection(FrameStream):
     def _greet(self, kind: int, value: Any) -> None:
         match kind, value:
             case data.HELLO, [cluster, str(name), *_] if (
-                    cluster == self._view().cluster_id and name in self._operations):
+                cluster == self._view().cluster_id and name in self._operations
+            ):
                 self._deadline.cancel()
                 self.operation = self._operations[name]
                 self.send(data.WELCOME, 0, (os.getpid(), self.ticket))

@@ -67,8 +67,15 @@ class Peers:
         """Returns whether the member is linked to this node and accepts data connections."""
         return member in self.view.peers
 
-    def request(self, member: str, operation: str, args: Any, payload: Buffer = b"", is_encrypted: bool = False,
-                on_progress: OnProgress | None = None) -> asyncio.Future[Reply]:
+    def request(
+        self,
+        member: str,
+        operation: str,
+        args: Any,
+        payload: Buffer = b"",
+        is_encrypted: bool = False,
+        on_progress: OnProgress | None = None,
+    ) -> asyncio.Future[Reply]:
         """Sends a request to a worker of the member. The future fails with ConnectionFailed or RequestRefused.
 
         `args` is a msgpack value of less than 64 KiB. The payload is at most a chunk, and must not change afterward.
@@ -175,5 +182,9 @@ class Peers:
     def _log_refusal(self, address: str, reason: str) -> None:
         if time.monotonic() - self._logged_at >= LOG_PERIOD_S:
             self._logged_at = time.monotonic()
-            log.warning("peer port: refused a data connection from %s: %s", address, reason,
-                        extra=fields(address=address, reason=reason))
+            log.warning(
+                "peer port: refused a data connection from %s: %s",
+                address,
+                reason,
+                extra=fields(address=address, reason=reason),
+            )

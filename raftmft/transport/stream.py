@@ -122,8 +122,11 @@ class FrameStream(ABC):
         if not self.is_closed:
             self._queue.append((kind, number, _pack(value), payload, is_encrypted))
             # Small replies to requests that have arrived together share one system call.
-            if self._blocked is None and self.fingerprint and (
-                    not self._is_receiving or len(payload) > RECORD_BYTES or len(self._queue) >= MAX_BATCHED):
+            if (
+                self._blocked is None
+                and self.fingerprint
+                and (not self._is_receiving or len(payload) > RECORD_BYTES or len(self._queue) >= MAX_BATCHED)
+            ):
                 self._flush()
 
     def _flush(self) -> None:
@@ -132,9 +135,9 @@ class FrameStream(ABC):
             while True:
                 target = self._socket if self._unsent else self._companion
                 if self._unsent and target is not None:
-                    self._unsent = self._unsent[target.send(self._unsent):] or _NOTHING
+                    self._unsent = self._unsent[target.send(self._unsent) :] or _NOTHING
                 elif self._to_bypass and target is not None:
-                    self._to_bypass = self._to_bypass[target.send(self._to_bypass):] or _NOTHING
+                    self._to_bypass = self._to_bypass[target.send(self._to_bypass) :] or _NOTHING
                 elif self._to_encrypt or self._outgoing.pending or (self._queue and self.fingerprint):
                     self._encrypt_piece()
                 else:
@@ -150,8 +153,13 @@ class FrameStream(ABC):
 
     def _encrypt_piece(self) -> None:
         """Encrypts about PIECE_BYTES of the next frames into `_unsent`."""
-        while (self._queue and self.fingerprint and not self._to_encrypt and not self._to_bypass
-               and self._outgoing.pending < PIECE_BYTES):
+        while (
+            self._queue
+            and self.fingerprint
+            and not self._to_encrypt
+            and not self._to_bypass
+            and self._outgoing.pending < PIECE_BYTES
+        ):
             kind, number, value, payload, is_encrypted = self._queue.popleft()
             if self._is_withdrawn(number):
                 continue
@@ -165,10 +173,10 @@ class FrameStream(ABC):
                 payload = b""
             head = HEADER.pack(kind, flags, len(value), number, length) + value + payload
             while head:
-                head = head[self._tls.write(head):]
+                head = head[self._tls.write(head) :]
         if rest := self._to_encrypt:
             piece = rest[:PIECE_BYTES] if len(rest) > PIECE_BYTES + RECORD_BYTES else rest
-            self._to_encrypt = rest[self._tls.write(piece):] or _NOTHING  # an empty view would keep the buffer in use
+            self._to_encrypt = rest[self._tls.write(piece) :] or _NOTHING  # an empty view would keep the buffer in use
         self._unsent = memoryview(self._outgoing.read())
 
     def _await_space(self, target: socket.socket | None) -> None:
@@ -223,7 +231,7 @@ class FrameStream(ABC):
 
     def _read(self, source: socket.socket) -> bool:
         """Reads the socket once, and returns whether it has no more data."""
-        room = _CIPHERTEXT if source is self._socket or self._frame is None else self._frame[-1][self._filled:]
+        room = _CIPHERTEXT if source is self._socket or self._frame is None else self._frame[-1][self._filled :]
         try:
             count = source.recv_into(room)
         except BlockingIOError:
@@ -276,7 +284,7 @@ class FrameStream(ABC):
         if len(data) < (start + length if is_small else start):
             return False
         end = start if flags & BYPASSES else start + length
-        value, arrived = unpack(data[HEADER.size:start]), memoryview(data)[start:end]
+        value, arrived = unpack(data[HEADER.size : start]), memoryview(data)[start:end]
         self._plaintext = data[end:]
         if is_small:
             self._received(kind, flags, number, value, arrived)

@@ -16,78 +16,136 @@ class Guess(Enum):
     """The module that acts on it, the sign that the server sees, what it then does, why, and any pattern of names."""
 
     RESUMES_OVERWRITES = (
-        "wire/worker/sender_facts.py", "OpenSSH, which lftp and sshfs use too",
+        "wire/worker/sender_facts.py",
+        "OpenSSH, which lftp and sshfs use too",
         "An overwrite has checkpoints, and STAT gives its interrupted sender the progress.",
-        "lftp retries by itself, and would never finish on a bad line if it had to start again.", r"^SSH-2\.0-OpenSSH")
+        "lftp retries by itself, and would never finish on a bad line if it had to start again.",
+        r"^SSH-2\.0-OpenSSH",
+    )
     RESUMES_BY_STAT = (
-        "wire/worker/sender_facts.py", "OpenSSH, Dropbear, curl, libssh, JSch, paramiko, phpseclib",
+        "wire/worker/sender_facts.py",
+        "OpenSSH, Dropbear, curl, libssh, JSch, paramiko, phpseclib",
         "STAT fails for the interrupted sender of an overwrite, unless it gives the progress.",
         "They would resume at the old size. Others, such as rclone, need STAT to upload the file again.",
-        "^$|OpenSSH|dropbear|libssh|JSCH|paramiko|phpseclib")
+        "^$|OpenSSH|dropbear|libssh|JSCH|paramiko|phpseclib",
+    )
     RESUMES_BY_HEAD = (
-        "protocols/https/files/downloads.py", "lftp over HTTPS",
+        "protocols/https/files/downloads.py",
+        "lftp over HTTPS",
         "HEAD fails for the interrupted sender of an overwrite, which shares no session with other clients.",
-        "It retries by itself, and would report success if the old file is at least as large.", f"^{HEAD_RESUMER}")
+        "It retries by itself, and would report success if the old file is at least as large.",
+        f"^{HEAD_RESUMER}",
+    )
     SKIPS_EQUAL_SIZE = (
-        "wire/worker/sender_facts.py", "curl, libssh, JSch, and every FTP client",
+        "wire/worker/sender_facts.py",
+        "curl, libssh, JSch, and every FTP client",
         "A partial upload lacks its last byte, and a later session does not find a file that a rule has taken.",
-        "They report success without sending anything if the size is that of their file.", "libssh|JSCH")
+        "They report success without sending anything if the size is that of their file.",
+        "libssh|JSCH",
+    )
     NEVER_VERIFIES = (
-        "protocols/ftp/repeats.py", "lftp over FTP, or any SIZE after PASV",
+        "protocols/ftp/repeats.py",
+        "lftp over FTP, or any SIZE after PASV",
         "SIZE finishes the previous upload of the name, and does not find a file that a rule has taken.",
-        "This query precedes the next upload, which would skip that many bytes.", "lftp")
+        "This query precedes the next upload, which would skip that many bytes.",
+        "lftp",
+    )
     RESUMES_BY_LISTING = (
-        "wire/worker/sender_facts.py", "FileZilla",
+        "wire/worker/sender_facts.py",
+        "FileZilla",
         "Listings show partial uploads, and omit the size of a file that this sender has failed to replace.",
-        "It takes the offset of a resume from the listing.", "FileZilla")
+        "It takes the offset of a resume from the listing.",
+        "FileZilla",
+    )
     ANNOUNCES_BLOCKS = (
-        "protocols/ftp/uploads.py", "`REST 0` from an FTP client that has sent no CLNT",
+        "protocols/ftp/uploads.py",
+        "`REST 0` from an FTP client that has sent no CLNT",
         "The upload is the first of several blocks.",
-        "fsspec begins its blocks in this way, but FileZilla and lftp only clear an offset.", "^$")
+        "fsspec begins its blocks in this way, but FileZilla and lftp only clear an offset.",
+        "^$",
+    )
     SENDS_LINK_FIRST = (
-        "protocols/ssh/quirks.py", "libssh, ssh2, asyncssh, phpseclib, WinSCP",
-        "SYMLINK names the link before its target.", "They use OpenSSH's order only with OpenSSH's server.",
-        r"^SSH-2\.0-(libssh[_-]|ssh2js|AsyncSSH|phpseclib_[1-9]|WinSCP)")
+        "protocols/ssh/quirks.py",
+        "libssh, ssh2, asyncssh, phpseclib, WinSCP",
+        "SYMLINK names the link before its target.",
+        "They use OpenSSH's order only with OpenSSH's server.",
+        r"^SSH-2\.0-(libssh[_-]|ssh2js|AsyncSSH|phpseclib_[1-9]|WinSCP)",
+    )
     OFFERS_CIPHERS_FIRST = (
-        "protocols/ssh/cipher_offer.py", "OpenSSH, except ssh-keyscan",
+        "protocols/ssh/cipher_offer.py",
+        "OpenSSH, except ssh-keyscan",
         "The server waits for a nearby client's ciphers, and omits AES-CTR if they include AES-GCM.",
-        "It would choose the slower cipher.", r"^SSH-2\.0-OpenSSH_")
+        "It would choose the slower cipher.",
+        r"^SSH-2\.0-OpenSSH_",
+    )
     CANNOT_REPEAT_BODY = (
-        "protocols/https/challenges.py", "A chunked body or, through a proxy, Python or no User-Agent",
+        "protocols/https/challenges.py",
+        "A chunked body or, through a proxy, Python or no User-Agent",
         "An empty upload is refused if it follows a Basic challenge of one with content.",
-        "urllib and Node.js cannot read a stream twice, and would report success.", "^Python-|^$")
+        "urllib and Node.js cannot read a stream twice, and would report success.",
+        "^Python-|^$",
+    )
     NEEDS_LATE_CHALLENGE = (
-        "protocols/https/http/connection.py", "No User-Agent, and Mono's other headers",
-        "The Basic challenge follows the body.", "Mono can fail if it arrives earlier.", "^$")
+        "protocols/https/http/connection.py",
+        "No User-Agent, and Mono's other headers",
+        "The Basic challenge follows the body.",
+        "Mono can fail if it arrives earlier.",
+        "^$",
+    )
     MOUNT = (
-        "protocols/ssh/sftp/operations.py", "OpenSSH whose first request is LSTAT",
+        "protocols/ssh/sftp/operations.py",
+        "OpenSSH whose first request is LSTAT",
         "It always gets the true size, and another user's interrupted upload does not restrict its writes.",
-        "This is sshfs, which has the name of `sftp`, but needs the size for every operation.")
+        "This is sshfs, which has the name of `sftp`, but needs the size for every operation.",
+    )
     DOWNLOAD = (
-        "files/sender_view.py", "OpenSSH's first STAT of a file after LSTAT", "It gets the true size.",
-        "`get`, `reget` and `scp` send both before a download, but a resumed upload sends only STAT.")
+        "files/sender_view.py",
+        "OpenSSH's first STAT of a file after LSTAT",
+        "It gets the true size.",
+        "`get`, `reget` and `scp` send both before a download, but a resumed upload sends only STAT.",
+    )
     RESUME_OR_APPEND = (
-        "files/write/resume_guard.py", "The first write after an interrupted upload",
+        "files/write/resume_guard.py",
+        "The first write after an interrupted upload",
         "It restarts the upload, appends or fails, depending on its bytes and on the sizes that the session knows.",
-        "A resume and an append send the same requests.")
+        "A resume and an append send the same requests.",
+    )
     EARLY_CLOSE = (
-        "protocols/ssh/sftp/early_close.py", "A resume by OpenSSH that ends after exactly one of lftp's buffers",
-        "The channel ends, and nothing is published.", "lftp 4.9 closes the file before it has sent the rest.")
+        "protocols/ssh/sftp/early_close.py",
+        "A resume by OpenSSH that ends after exactly one of lftp's buffers",
+        "The channel ends, and nothing is published.",
+        "lftp 4.9 closes the file before it has sent the rest.",
+    )
     VERIFICATION = (
-        "core/rules/actions/tombstones.py", "A lookup soon after the user's upload",
-        "It finds the file although a rule has taken it.", "A client that cannot verify its upload sends it again.")
+        "core/rules/actions/tombstones.py",
+        "A lookup soon after the user's upload",
+        "It finds the file although a rule has taken it.",
+        "A client that cannot verify its upload sends it again.",
+    )
     FURTHER_BLOCK = (
-        "core/fs/blocks.py", "APPE or REST soon after an FTP upload",
-        "The transfers are one file, which rules get once.", "FTP does not mark the last block.")
+        "core/fs/blocks.py",
+        "APPE or REST soon after an FTP upload",
+        "The transfers are one file, which rules get once.",
+        "FTP does not mark the last block.",
+    )
     CONVERTED_LINES = (
-        "protocols/ftp/default_type.py", "No TYPE, and binary content with a CR before each LF", "The upload fails.",
-        "Commons Net and Net::FTP convert line endings by default, which cannot be undone.")
+        "protocols/ftp/default_type.py",
+        "No TYPE, and binary content with a CR before each LF",
+        "The upload fails.",
+        "Commons Net and Net::FTP convert line endings by default, which cannot be undone.",
+    )
     UNCLEAN_CLOSE = (
-        "protocols/ftp/unclean_close.py", "FTPS data that ends without `close_notify`, if the user is allowed that",
-        "The upload is complete, unless something indicates a cut.", ".NET ends every upload in this way.")
+        "protocols/ftp/unclean_close.py",
+        "FTPS data that ends without `close_notify`, if the user is allowed that",
+        "The upload is complete, unless something indicates a cut.",
+        ".NET ends every upload in this way.",
+    )
     FOREIGN_REQUEST = (
-        "protocols/https/content/intent.py", "A header or parameter of another server's upload API",
-        "The request fails.", "If it were ignored, one part could replace the whole file.")
+        "protocols/https/content/intent.py",
+        "A header or parameter of another server's upload API",
+        "The request fails.",
+        "If it were ignored, one part could replace the whole file.",
+    )
 
     def __init__(self, module: str, sign: str, effect: str, reason: str, names: str = "") -> None:
         self.module, self.sign, self.effect, self.reason = module, sign, effect, reason

@@ -41,8 +41,22 @@ MAX_COMMAND = 480 * 1024
 """The maximum size of an encoded envelope in bytes. The Raft engine stalls on commands close to its batch size."""
 MAX_OUTCOME_DEPTH = 16
 _INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
-_NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec, UploadTarget, ResumableSpec, FailedOperation,
-           Precondition, ArchivedFile, Addressee, Arrival, Proof, ResentFile)
+_NESTED = (
+    Attrs,
+    CommandId,
+    Manifest,
+    Verdict,
+    MemberSpec,
+    UploadTarget,
+    ResumableSpec,
+    FailedOperation,
+    Precondition,
+    ArchivedFile,
+    Addressee,
+    Arrival,
+    Proof,
+    ResentFile,
+)
 _PLAIN = frozenset({NoneType, bool, str, bytes})
 _NO_INTEGER = "a field that must be a 64-bit integer is none"
 _CODES: dict[str, Code] = {str(code): code for code in Code}
@@ -203,8 +217,9 @@ def _field(hint: Any, decodes: bool) -> _Field:
         kind, convert = tuple, _fixed([_field(argument, decodes) for argument in arguments])
     else:
         raise TypeError(f"no codec for the annotation {hint!r}")
-    return _Field("an array", frozenset({list}), convert) if decodes else _Field(
-        kind.__name__, frozenset({kind}), convert)
+    return (
+        _Field("an array", frozenset({list}), convert) if decodes else _Field(kind.__name__, frozenset({kind}), convert)
+    )
 
 
 # These two serve both directions, because msgpack packs a tuple like a list.
@@ -219,6 +234,7 @@ def _fixed(fields: list[_Field]) -> _Convert:
         if len(values) != length:
             raise FrameError(f"a field that must have {length} items has {len(values)}")
         return tuple(_convert(values, fields))
+
     return convert
 
 
@@ -255,6 +271,7 @@ def _decoder(cls: Any) -> _Convert:
         if type(values) is not list or len(values) != length:
             raise FrameError(f"{cls.__name__} must be an array of {length} fields")
         return cls(*_convert(values, checks))
+
     return decode
 
 

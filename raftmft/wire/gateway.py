@@ -95,8 +95,12 @@ class Open:
     worker: int | None = None
 
     def __post_init__(self) -> None:
-        if (len(self.ticket) != TICKET_SIZE or self.protocol not in (SFTP, HTTPS, FTPS) or not 0 <= self.port <= 65535
-                or len(self.session) != (TICKET_SIZE if self.protocol == FTPS else 0)):
+        if (
+            len(self.ticket) != TICKET_SIZE
+            or self.protocol not in (SFTP, HTTPS, FTPS)
+            or not 0 <= self.port <= 65535
+            or len(self.session) != (TICKET_SIZE if self.protocol == FTPS else 0)
+        ):
             raise FrameError("a malformed request for a client link")
 
     @property

@@ -43,26 +43,31 @@ def decode(text: str) -> GatewayToken:
     """Decodes a token, which may be quoted or wrapped. Raises ConfigError, which does not quote the text."""
     text = "".join(text.split()).strip("\ufeff\"'")
     if text.startswith(join_token.PREFIX):
-        raise ConfigError("this is a join token, which must not be on a gateway; use the token that raftmft gateway "
-                          "add prints")
+        raise ConfigError(
+            "this is a join token, which must not be on a gateway; use the token that raftmft gateway add prints"
+        )
     if not text.startswith(PREFIX):
-        raise ConfigError(f"this is not a gateway token: one begins with {PREFIX} and is printed by raftmft gateway "
-                          "add")
+        raise ConfigError(
+            f"this is not a gateway token: one begins with {PREFIX} and is printed by raftmft gateway add"
+        )
     try:
         if len(text) > MAX_CHARS:
             raise ValueError
-        coded = text[len(PREFIX):].encode("ascii")
+        coded = text[len(PREFIX) :].encode("ascii")
         data = base64.b64decode(coded + b"=" * (-len(coded) % 4), b"-_", validate=True)
         body = data[:-CHECKSUM_BYTES]
         if _checksum(body) != data[-CHECKSUM_BYTES:]:
             raise ValueError
         name, secret, certificate = unpack(body)
-        if not (type(name) is str and type(secret) is bytes and len(secret) == SECRET_BYTES
-                and type(certificate) is bytes):
+        if not (
+            type(name) is str and type(secret) is bytes and len(secret) == SECRET_BYTES and type(certificate) is bytes
+        ):
             raise ValueError
     except (ValueError, TypeError, FrameError):
-        raise ConfigError("the gateway token is truncated or altered; copy all of it, or create a new one with raftmft "
-                          "gateway token NAME") from None
+        raise ConfigError(
+            "the gateway token is truncated or altered; copy all of it, or create a new one with raftmft "
+            "gateway token NAME"
+        ) from None
     return GatewayToken(name, secret, certificate)
 
 

@@ -126,8 +126,14 @@ NOTHING = Received()
 class GossipCodec:
     """Encodes and decodes one member's datagrams. It never raises because of data from the network."""
 
-    def __init__(self, me: str, key: bytes, *, random_bytes: Callable[[int], bytes] = os.urandom,
-                 is_new_load: IsNewLoad = lambda member, incarnation, load_seq: True) -> None:
+    def __init__(
+        self,
+        me: str,
+        key: bytes,
+        *,
+        random_bytes: Callable[[int], bytes] = os.urandom,
+        is_new_load: IsNewLoad = lambda member, incarnation, load_seq: True,
+    ) -> None:
         """`key` is the cluster's secret, of any length. The MAC key is derived from it."""
         self._me, self._is_new_load = me, is_new_load
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
@@ -157,10 +163,10 @@ class GossipCodec:
 
     def decode(self, datagram: bytes, members: Container[str], now: float) -> Received:
         """Verifies and decodes a datagram. `members` are the allowed senders. `now` is a monotonic time in seconds."""
-        if len(datagram) < _HEAD or len(datagram) > MAX_DATAGRAM or datagram[:len(_PREFIX)] != _PREFIX:
+        if len(datagram) < _HEAD or len(datagram) > MAX_DATAGRAM or datagram[: len(_PREFIX)] != _PREFIX:
             return self._drop("version")
         body = datagram[_HEAD:]
-        if not hmac.compare_digest(datagram[len(_PREFIX):_HEAD], self._mac(body)):
+        if not hmac.compare_digest(datagram[len(_PREFIX) : _HEAD], self._mac(body)):
             return self._drop("mac")
         try:
             parsed = _parse(body, self._is_new_load)
@@ -212,15 +218,25 @@ class GossipCodec:
         echo = m.issued if m.to_boot == self._boot else b""
         return Received(m.sender, None, ((m.sender, self._seal(m.sender, echo, _HELLO, 0, "", [], session)),))
 
-    def _seal(self, to: str, echo: bytes, kind: int, number: int, subject: str, rumours: list[Any],
-              session: _Session | None = None) -> bytes:
+    def _seal(
+        self,
+        to: str,
+        echo: bytes,
+        kind: int,
+        number: int,
+        subject: str,
+        rumours: list[Any],
+        session: _Session | None = None,
+    ) -> bytes:
         peer = self._peer(to)
         if session is None:
             session = peer.current or next(reversed(peer.pending.values()), None)
         to_boot, issued = (session.boot, session.token) if session is not None else (b"", b"")
         self._seq += 1
-        body = msgpack.packb([self._me, to, self._boot, to_boot, self._seq, issued, echo, int(kind), number, subject,
-                              rumours], use_bin_type=True)
+        body = msgpack.packb(
+            [self._me, to, self._boot, to_boot, self._seq, issued, echo, int(kind), number, subject, rumours],
+            use_bin_type=True,
+        )
         return _PREFIX + self._mac(body) + body
 
     def _mac(self, body: bytes) -> bytes:
@@ -257,47 +273,97 @@ def _parse(body: bytes, is_new_load: IsNewLoad) -> _Parsed:
     """Returns the validated fields of a body. Raises FrameError or ValueError."""
     match unpack(body):
         case [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours] if (
-            _text(sender, MAX_ID) and sender and _text(to, MAX_ID) and _text(subject, MAX_ID)
-            and _bytes(boot, BOOT_SIZE) and boot and _bytes(to_boot, BOOT_SIZE)
-            and _bytes(issued, TOKEN_SIZE) and _bytes(echo, TOKEN_SIZE)
-            and _count(seq) and _count(kind) and _count(number)
-            and isinstance(rumours, list) and len(rumours) <= MAX_RUMOURS
+            _text(sender, MAX_ID)
+            and sender
+            and _text(to, MAX_ID)
+            and _text(subject, MAX_ID)
+            and _bytes(boot, BOOT_SIZE)
+            and boot
+            and _bytes(to_boot, BOOT_SIZE)
+            and _bytes(issued, TOKEN_SIZE)
+            and _bytes(echo, TOKEN_SIZE)
+            and _count(seq)
+            and _count(kind)
+            and _count(number)
+            and isinstance(rumours, list)
+            and len(rumours) <= MAX_RUMOURS
         ):
             if kind not in (_HELLO, _WELCOME):
                 Kind(kind)
-            return _Parsed(sender, to, boot, to_boot, seq, issued, echo, kind, number, subject,
-                           tuple([_rumour_in(rumour, is_new_load) for rumour in rumours]),
-                           _number_in(rumours[0][5:]) if rumours else 0)
+            return _Parsed(
+                sender,
+                to,
+                boot,
+                to_boot,
+                seq,
+                issued,
+                echo,
+                kind,
+                number,
+                subject,
+                tuple([_rumour_in(rumour, is_new_load) for rumour in rumours]),
+                _number_in(rumours[0][5:]) if rumours else 0,
+            )
     raise FrameError("a malformed gossip body")
 
 
 def _rumour_out(rumour: Rumour) -> list[Any]:
     load = rumour.load
-    return [rumour.member, int(rumour.state), rumour.incarnation, rumour.load_seq,
-            None if load is None else _load_out(load)]
+    return [
+        rumour.member,
+        int(rumour.state),
+        rumour.incarnation,
+        rumour.load_seq,
+        None if load is None else _load_out(load),
+    ]
 
 
 def _load_out(load: Load) -> tuple[Any, ...]:
     return (
-        _clamp(load.sessions), _clamp(load.bytes_per_s), load.cpu if math.isfinite(load.cpu) else 1.0,
-        _clamp(load.disk_free), load.mode[:MAX_MODE], _clamp(load.applied_index), _clamp(load.missing_chunks),
-        load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk),
-        *_small((load.disk_mib, load.room_mib, load.live_mib, load.reclaimable_mib, load.copied_per_min,
-                 load.https_port, load.https_audience)),
-        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
+        _clamp(load.sessions),
+        _clamp(load.bytes_per_s),
+        load.cpu if math.isfinite(load.cpu) else 1.0,
+        _clamp(load.disk_free),
+        load.mode[:MAX_MODE],
+        _clamp(load.applied_index),
+        _clamp(load.missing_chunks),
+        load.version[:MAX_VERSION_TEXT],
+        bool(load.has_quorum),
+        int(load.disk),
+        *_small(
+            (
+                load.disk_mib,
+                load.room_mib,
+                load.live_mib,
+                load.reclaimable_mib,
+                load.copied_per_min,
+                load.https_port,
+                load.https_audience,
+            )
+        ),
+        _clamp(load.missing_bytes),
+        _clamp(load.copied_bytes_per_s),
+        *_small((load.ftps_audience,)),
         None if load.activity is None else _small(load.activity),
         None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
-        int(load.share), min(int(load.shortage), 127), int(load.has_broken_link),
+        int(load.share),
+        min(int(load.shortage), 127),
+        int(load.has_broken_link),
         None if (position := load.position) is None else (*_small(position[:2]), position.slow_lines),
-        None if load.copy_lag is None else list(map(_clamp, load.copy_lag)))
+        None if load.copy_lag is None else list(map(_clamp, load.copy_lag)),
+    )
 
 
 def _rumour_in(value: Any, is_new_load: IsNewLoad) -> Rumour:
     """Decodes a rumor. Additional fields from a later version are ignored."""
     match value:
         case [member, state, incarnation, load_seq, load, *_] if (
-            _text(member, MAX_ID) and member and _count(state) and _count(load_seq)
-            and _count(incarnation) and incarnation <= MAX_INCARNATION
+            _text(member, MAX_ID)
+            and member
+            and _count(state)
+            and _count(load_seq)
+            and _count(incarnation)
+            and incarnation <= MAX_INCARNATION
         ):
             is_wanted = load is not None and is_new_load(member, incarnation, load_seq)
             return Rumour(member, State(state), incarnation, load_seq, _load_in(load) if is_wanted else None)
@@ -308,17 +374,35 @@ def _load_in(value: Any) -> Load:
     """Decodes a load report. Additional fields are ignored. In version 0.1.0, the last field is has_quorum."""
     match value:
         case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
-            _counts((sessions, rate, disk_free, applied, missing)) and _text(mode, MAX_MODE)
-            and _text(version, MAX_VERSION_TEXT) and isinstance(has_quorum, bool)
-            and isinstance(cpu, int | float) and math.isfinite(cpu)
+            _counts((sessions, rate, disk_free, applied, missing))
+            and _text(mode, MAX_MODE)
+            and _text(version, MAX_VERSION_TEXT)
+            and isinstance(has_quorum, bool)
+            and isinstance(cpu, int | float)
+            and math.isfinite(cpu)
         ):
-            return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
-                more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]),
-                _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]),
+            return Load(
+                sessions,
+                rate,
+                float(cpu),
+                disk_free,
+                mode,
+                applied,
+                missing,
+                version,
+                has_quorum,
+                *_space_in(more[:_SPACE_FIELDS]),
+                *_pair_in(more[_SPACE_FIELDS:]),
+                *_pair_in(more[_SPACE_FIELDS + 2 :]),
+                _number_in(more[_SPACE_FIELDS + 4 :]),
+                _activity_in(more[_SPACE_FIELDS + 5 :]),
                 _work_in(more[_SPACE_FIELDS + 6 :]),
                 Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)),
-                _number_in(more[_SPACE_FIELDS + 8 :]), bool(_number_in(more[_SPACE_FIELDS + 9 :])),
-                _position_in(more[_SPACE_FIELDS + 10 :]), _copy_lag_in(more[_SPACE_FIELDS + 11 :]))
+                _number_in(more[_SPACE_FIELDS + 8 :]),
+                bool(_number_in(more[_SPACE_FIELDS + 9 :])),
+                _position_in(more[_SPACE_FIELDS + 10 :]),
+                _copy_lag_in(more[_SPACE_FIELDS + 11 :]),
+            )
     raise FrameError("a malformed load report")
 
 

@@ -101,8 +101,10 @@ def decode_account(value: Any) -> Account:
     raw = Account(*_typed(value, bytes, bool, int, int, int, int, int, bytes, list, list))
     if not 0 < len(raw.runs) <= MAX_RUNS or len(raw.samples) > MAX_SAMPLES or len(raw.timeline) % MARK.size:
         raise FrameError("a history of the wrong length")
-    return raw._replace(runs=tuple(map(decode_run, raw.runs)),
-                        samples=tuple(Sample(*_typed(sample, int, int, bytes)) for sample in raw.samples))
+    return raw._replace(
+        runs=tuple(map(decode_run, raw.runs)),
+        samples=tuple(Sample(*_typed(sample, int, int, bytes)) for sample in raw.samples),
+    )
 
 
 def decode_verdict(value: Any) -> Verdict:
@@ -112,9 +114,9 @@ def decode_verdict(value: Any) -> Verdict:
 
 
 def _typed(value: Any, *types: type) -> list[Any]:
-    if type(value) is not list or tuple(map(type, value[:len(types)])) != types:
+    if type(value) is not list or tuple(map(type, value[: len(types)])) != types:
         raise FrameError("a malformed history")
-    known = value[:len(types)]
+    known = value[: len(types)]
     if any(type(item) is int and item < 0 for item in known):
         raise FrameError("a history with a negative number")
     return known

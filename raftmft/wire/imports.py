@@ -49,7 +49,8 @@ def decode(body: bytes) -> list[SentEntry]:
             raise FrameError(f"an entry must have the fields {', '.join(SentEntry._fields)}")
         entry = SentEntry(*row)
         if max(map(len, (entry.path, entry.stamp, entry.digest, entry.target))) > MAX_FIELD_BYTES or (
-                max(entry.kind, entry.mode, entry.atime, entry.mtime, entry.size) >= 1 << 63):
+            max(entry.kind, entry.mode, entry.atime, entry.mtime, entry.size) >= 1 << 63
+        ):
             raise FrameError("a field of an entry is too large")
         entries.append(entry)
     return entries

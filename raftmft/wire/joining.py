@@ -173,8 +173,10 @@ def encode_greeting(greeting: Greeting) -> bytes:
 def decode_greeting(value: Any) -> Greeting:
     """Decodes a Greeting from a frame's value."""
     if type(value) is dict and type(value.get("version")) is int and value["version"] != VERSION:
-        raise FrameError(f"the member speaks join protocol {value['version']}, but this program speaks {VERSION}: run "
-                         "the same version on both")
+        raise FrameError(
+            f"the member speaks join protocol {value['version']}, but this program speaks {VERSION}: run "
+            "the same version on both"
+        )
     return _fill(Greeting, value)
 
 
@@ -185,9 +187,19 @@ def statement(cluster_id: str, member: str, public_key: bytes, clock_ms: int) ->
 
 def return_statement(cluster_id: str, request: ReturnRequest) -> bytes:
     """Returns the data that both keys sign in a ReturnRequest."""
-    return b"raftmft return v1\0" + frames.encode([
-        cluster_id, request.member, request.public_key, request.asked, request.host, request.peer_port,
-        request.gossip_port, request.sftp_port, request.clock_ms])
+    return b"raftmft return v1\0" + frames.encode(
+        [
+            cluster_id,
+            request.member,
+            request.public_key,
+            request.asked,
+            request.host,
+            request.peer_port,
+            request.gossip_port,
+            request.sftp_port,
+            request.clock_ms,
+        ]
+    )
 
 
 def encode_request(kind: str, request: Request) -> bytes:

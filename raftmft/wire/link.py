@@ -94,8 +94,14 @@ class Failure:
     code: str = ""
 
 
-def request(number: int, message: Request[object], operation_id: str = "",
-            trace: dict[str, str] | None = None, max_bytes: int = MAX_FRAME, order: Order | None = None) -> bytes:
+def request(
+    number: int,
+    message: Request[object],
+    operation_id: str = "",
+    trace: dict[str, str] | None = None,
+    max_bytes: int = MAX_FRAME,
+    order: Order | None = None,
+) -> bytes:
     """Returns the frame of a request."""
     value = REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}
     return _frame(value if order is None else (*value, order), max_bytes)
@@ -122,7 +128,8 @@ def parse(frame: object) -> Call | Success | Failure:
     # Guards are used because class patterns such as int(number) take several times as long.
     match frame:
         case [0, number, name, fields, operation_id, trace] if (
-                type(number) is int and type(name) is str and type(operation_id) is str and type(trace) is dict):
+            type(number) is int and type(name) is str and type(operation_id) is str and type(trace) is dict
+        ):
             return Call(number, name, fields, operation_id, trace)
         case [1, number, "ok", value] if type(number) is int:
             return Success(number, value)

@@ -172,17 +172,31 @@ _BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, Get
 
 def encode_hello(hello: Hello) -> bytes:
     """Returns the frame of a Hello."""
-    return frames.encode({"raftmft": hello.version, "cluster": hello.cluster_id, "channel": hello.channel,
-                          "member": hello.member, "chain": hello.chain, "full_chain": hello.wants_full_chain,
-                          "history": hello.checks_history})
+    return frames.encode(
+        {
+            "raftmft": hello.version,
+            "cluster": hello.cluster_id,
+            "channel": hello.channel,
+            "member": hello.member,
+            "chain": hello.chain,
+            "full_chain": hello.wants_full_chain,
+            "history": hello.checks_history,
+        }
+    )
 
 
 def decode_hello(value: Any) -> Hello:
     """Decodes a Hello of any version."""
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
-    hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], MAX_NAME),
-                  _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]),
-                  fields.get("full_chain") is True, fields.get("history") is True)
+    hello = Hello(
+        _number(fields["raftmft"]),
+        _text(fields["cluster"], MAX_NAME),
+        _text(fields["channel"], MAX_NAME),
+        _text(fields["member"], MAX_NAME),
+        _chain(fields["chain"]),
+        fields.get("full_chain") is True,
+        fields.get("history") is True,
+    )
     if hello.channel not in (CONTROL, BULK, LINEAGE):
         raise FrameError("a hello for an unknown channel")
     return hello
@@ -190,8 +204,16 @@ def decode_hello(value: Any) -> Hello:
 
 def encode_welcome(welcome: Welcome) -> bytes:
     """Returns the frame of a Welcome. The refusal is truncated to MAX_TEXT."""
-    return frames.encode({"raftmft": welcome.version, "member": welcome.member, "refusal": _cut(welcome.refusal),
-                          "chain": welcome.chain, "removed": welcome.is_removed, "history": welcome.checks_history})
+    return frames.encode(
+        {
+            "raftmft": welcome.version,
+            "member": welcome.member,
+            "refusal": _cut(welcome.refusal),
+            "chain": welcome.chain,
+            "removed": welcome.is_removed,
+            "history": welcome.checks_history,
+        }
+    )
 
 
 def decode_welcome(value: Any) -> Welcome:
@@ -199,9 +221,14 @@ def decode_welcome(value: Any) -> Welcome:
     fields = _fields(value, "raftmft", "member", "refusal", "chain", "removed")
     if type(fields["removed"]) is not bool:
         raise FrameError("a welcome that does not say whether the dialing member was removed")
-    return Welcome(_number(fields["raftmft"]), _text(fields["member"], MAX_NAME),
-                   _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"], MAX_FULL_CHAIN),
-                   fields["removed"], fields.get("history") is True)
+    return Welcome(
+        _number(fields["raftmft"]),
+        _text(fields["member"], MAX_NAME),
+        _text(fields["refusal"], MAX_TEXT * 4, empty=True),
+        _chain(fields["chain"], MAX_FULL_CHAIN),
+        fields["removed"],
+        fields.get("history") is True,
+    )
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
@@ -304,8 +331,12 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
             return Put(seq, _chunk_id(detail[0]), then)
     if code == 6 and not body_length and type(detail) is list and len(detail) == 2:
         return Passed(seq, _text(detail[0], MAX_NAME), _text(detail[1], MAX_TEXT * 4, empty=True))
-    if code == 7 and not body_length and type(detail) is bytes and (
-            0 < len(detail) <= MAX_GET_MANY * ID_SIZE and not len(detail) % ID_SIZE):
+    if (
+        code == 7
+        and not body_length
+        and type(detail) is bytes
+        and (0 < len(detail) <= MAX_GET_MANY * ID_SIZE and not len(detail) % ID_SIZE)
+    ):
         return GetMany(seq, tuple(split_ids(detail)))
     if code == 8 and detail == b"":
         return Probe(seq)
@@ -352,8 +383,12 @@ def _chain(value: Any, limit: int = MAX_ENDORSEMENTS) -> Chain:
     if type(value) is not list or len(value) > limit:
         raise FrameError("a chain of the wrong type or length")
     for link in value:
-        if type(link) is not list or len(link) != 2 or not all(type(part) is bytes for part in link) or (
-                len(link[0]) > MAX_CERTIFICATE or len(link[1]) > MAX_SIGNATURE):
+        if (
+            type(link) is not list
+            or len(link) != 2
+            or not all(type(part) is bytes for part in link)
+            or (len(link[0]) > MAX_CERTIFICATE or len(link[1]) > MAX_SIGNATURE)
+        ):
             raise FrameError("a chain with a malformed endorsement")
     return tuple((certificate, signature) for certificate, signature in value)
 

@@ -82,12 +82,24 @@ def preface_key(cluster_key: bytes) -> bytes:
 
 def encode_preface(key: bytes, preface: Preface) -> bytes:
     """Returns the encoded preface with its MAC. `key` comes from `preface_key`."""
-    version, more = (VERSION, []) if preface.protocol == SFTP else (
-        VERSION_WITH_PROTOCOL, [preface.protocol, preface.audience])
+    version, more = (
+        (VERSION, []) if preface.protocol == SFTP else (VERSION_WITH_PROTOCOL, [preface.protocol, preface.audience])
+    )
     if preface.ftp is not None:
         version, more = VERSION_WITH_FTP, [*more, astuple(preface.ftp)]
-    body = msgpack.packb([preface.address, preface.port, preface.source, preface.target, preface.stamp_ms,
-                          preface.nonce, preface.limit_ms, *more], use_bin_type=True)
+    body = msgpack.packb(
+        [
+            preface.address,
+            preface.port,
+            preface.source,
+            preface.target,
+            preface.stamp_ms,
+            preface.nonce,
+            preface.limit_ms,
+            *more,
+        ],
+        use_bin_type=True,
+    )
     if len(body) > MAX_BODY:
         raise ValueError(f"a relay preface of {len(body)} bytes is over {MAX_BODY}")
     signed = _HEAD.pack(MAGIC, version, len(body)) + body
@@ -129,8 +141,9 @@ def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
         and 0 <= limit_ms <= LIMIT_MOST_MS
     ):
         raise FrameError("a malformed relay preface")
-    return Preface(address, port, source, target, stamp_ms, nonce, limit_ms,
-                   *_protocol_fields(_HEAD.unpack_from(signed)[1], more))
+    return Preface(
+        address, port, source, target, stamp_ms, nonce, limit_ms, *_protocol_fields(_HEAD.unpack_from(signed)[1], more)
+    )
 
 
 def _protocol_fields(version: int, more: list[object]) -> tuple[str, int, FtpPreface | None]:
@@ -140,12 +153,13 @@ def _protocol_fields(version: int, more: list[object]) -> tuple[str, int, FtpPre
         case [protocol, int(audience)] if (version, protocol) == (VERSION_WITH_PROTOCOL, HTTPS):
             return HTTPS, audience, None
         case [protocol, int(audience), [bytes(session), bool(implicit), bool(proxied), int() | None as worker]] if (
-            (version, protocol, len(session)) == (VERSION_WITH_FTP, FTPS, NONCE_SIZE)
-        ):
+            version,
+            protocol,
+            len(session),
+        ) == (VERSION_WITH_FTP, FTPS, NONCE_SIZE):
             return FTPS, audience, FtpPreface(session, implicit, proxied, worker)
     raise FrameError("a malformed relay preface")
 
 
 def _mac(key: bytes, signed: bytes) -> bytes:
     return blake3(signed, key=key).digest()
-

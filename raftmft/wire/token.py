@@ -30,8 +30,10 @@ MAX_CHARS = 4096
 MAX_FOUND = 16
 """How many candidates `find_token` tries in one text."""
 _CODED = re.compile(r"[A-Za-z0-9_-]*")
-_BROKEN = ("the join token is truncated or altered; copy the whole line that raftmft token create printed, starting "
-           "with rmft1.")
+_BROKEN = (
+    "the join token is truncated or altered; copy the whole line that raftmft token create printed, starting "
+    "with rmft1."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +64,17 @@ def hash_of(secret: bytes) -> str:
 
 def encode_token(token: JoinToken) -> str:
     """Returns the token's text form."""
-    body = msgpack.packb([token.cluster_id, bytes.fromhex(token.ca_fingerprint), token.secret, token.expires_ms,
-                          list(token.addresses[:MAX_ADDRESSES]), token.proof_key], use_bin_type=True)
+    body = msgpack.packb(
+        [
+            token.cluster_id,
+            bytes.fromhex(token.ca_fingerprint),
+            token.secret,
+            token.expires_ms,
+            list(token.addresses[:MAX_ADDRESSES]),
+            token.proof_key,
+        ],
+        use_bin_type=True,
+    )
     return PREFIX + base64.urlsafe_b64encode(body + _checksum(body)).decode().rstrip("=")
 
 
@@ -71,7 +82,7 @@ def find_token(text: str) -> JoinToken:
     """Returns the last valid token in a text, even if a mail program has wrapped or quoted it. Raises ConfigError, like
     `decode_token`, if there is none.
     """
-    for start in [match.end() for match in re.finditer(re.escape(PREFIX), text)][:-MAX_FOUND - 1:-1]:
+    for start in [match.end() for match in re.finditer(re.escape(PREFIX), text)][: -MAX_FOUND - 1 : -1]:
         coded = ""
         for word in re.split(r"[\s>]+", text[start : start + 2 * MAX_CHARS]):
             part = found[0] if (found := _CODED.match(word)) else ""
@@ -81,7 +92,7 @@ def find_token(text: str) -> JoinToken:
             except ConfigError:
                 if part != word.removesuffix("="):  # the token cannot continue after this word
                     break
-    return decode_token(text[max(0, text.rfind(PREFIX[:4])):])
+    return decode_token(text[max(0, text.rfind(PREFIX[:4])) :])
 
 
 def decode_token(text: str) -> JoinToken:
@@ -89,23 +100,33 @@ def decode_token(text: str) -> JoinToken:
     text = text.strip()
     if not text.startswith(PREFIX):
         if text.startswith("rmft"):
-            raise ConfigError("the join token is truncated or comes from another version; create one with raftmft "
-                              "token create, using the same version as on this host")
+            raise ConfigError(
+                "the join token is truncated or comes from another version; create one with raftmft "
+                "token create, using the same version as on this host"
+            )
         raise ConfigError("this is not a join token: a token begins with rmft1. and is printed by raftmft token create")
     try:
         if len(text) > MAX_CHARS:
             raise ValueError
-        coded = text[len(PREFIX):].encode("ascii")
+        coded = text[len(PREFIX) :].encode("ascii")
         data = base64.b64decode(coded + b"=" * (-len(coded) % 4), b"-_", validate=True)
         body = data[:-CHECKSUM_BYTES]
         if _checksum(body) != data[-CHECKSUM_BYTES:]:
             raise ValueError
         cluster_id, fingerprint, secret, expires_ms, addresses, proof_key = unpack(body)
-        if not (type(cluster_id) is str and type(fingerprint) is bytes and len(fingerprint) == FINGERPRINT_BYTES
-                and type(secret) is bytes and len(secret) == SECRET_BYTES and type(expires_ms) is int
-                and type(proof_key) is bytes and len(proof_key) == PROOF_KEY_BYTES
-                and type(addresses) is list and 1 <= len(addresses) <= MAX_ADDRESSES
-                and all(type(address) is str for address in addresses)):
+        if not (
+            type(cluster_id) is str
+            and type(fingerprint) is bytes
+            and len(fingerprint) == FINGERPRINT_BYTES
+            and type(secret) is bytes
+            and len(secret) == SECRET_BYTES
+            and type(expires_ms) is int
+            and type(proof_key) is bytes
+            and len(proof_key) == PROOF_KEY_BYTES
+            and type(addresses) is list
+            and 1 <= len(addresses) <= MAX_ADDRESSES
+            and all(type(address) is str for address in addresses)
+        ):
             raise ValueError
         for address in addresses:
             address_of(address)

@@ -55,8 +55,9 @@ class WorkerTimings(ProtocolTimings):
 class Connections:
     """The connections of a worker. Implements `Host` of protocols/host.py."""
 
-    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int,
-                 timings: WorkerTimings) -> None:
+    def __init__(
+        self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int, timings: WorkerTimings
+    ) -> None:
         self.link, self.timings = link, timings
         self._connections: set[ClientConnection] = set()
         self._sessions: dict[int, ClientConnection] = {}
@@ -65,8 +66,17 @@ class Connections:
         self.traffic = Traffic()
         self.pacer = Pacer(link.notify)
         self.inline = InlineRegistry(link, writer)
-        self._services = FileServices(link, writer, reader, DigestService(link, reader), self.pacer, self.traffic,
-                                      window_chunks, self.inline, timings.checkpoints)
+        self._services = FileServices(
+            link,
+            writer,
+            reader,
+            DigestService(link, reader),
+            self.pacer,
+            self.traffic,
+            window_chunks,
+            self.inline,
+            timings.checkpoints,
+        )
         self.memory = WorkerBudget()
         self.handed_over = 0
         """The number of connections that the node has handed over. A change triggers a load report."""
@@ -191,8 +201,11 @@ class Connections:
 
     def end_idle(self, is_meant: Callable[[Client], bool]) -> int:
         """Ends those connections of the given clients that are not busy. Returns how many there were, busy or not."""
-        meant = [connection for connection in self._connections
-                 if is_meant(connection.client) and not isinstance(connection, Pooled)]
+        meant = [
+            connection
+            for connection in self._connections
+            if is_meant(connection.client) and not isinstance(connection, Pooled)
+        ]
         self._dismiss([connection for connection in meant if not connection.is_busy()])
         return len(meant)
 
@@ -230,8 +243,17 @@ class Connections:
                 if connection.session is not None:
                     for upload in connection.session.uploads():
                         upload.tick()
-            load = [len(self._connections) + self.busy_requests(), self.handed_over, traffic.bytes_in,
-                    traffic.bytes_out, traffic.operations, traffic.transfers, idle, cpu_percent, lag_ms]
+            load = [
+                len(self._connections) + self.busy_requests(),
+                self.handed_over,
+                traffic.bytes_in,
+                traffic.bytes_out,
+                traffic.operations,
+                traffic.transfers,
+                idle,
+                cpu_percent,
+                lag_ms,
+            ]
             if load != last_load and now - reported >= self.timings.load_every_s:
                 reported, last_load = now, load
                 self.link.notify(traffic.report(load[0], idle, cpu_percent, lag_ms))
@@ -239,8 +261,12 @@ class Connections:
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:
         for result in await asyncio.gather(*channels, return_exceptions=True):
             if isinstance(result, Exception):
-                log.error("could not close the open files of session %d", session.id, exc_info=result,
-                          extra=fields(**session.about))
+                log.error(
+                    "could not close the open files of session %d",
+                    session.id,
+                    exc_info=result,
+                    extra=fields(**session.about),
+                )
         await self._report_end(session.id, session.about, session.end_reason or "closed")
         self._sessions.pop(session.id, None)
         session.ended.set()
@@ -249,8 +275,12 @@ class Connections:
         try:
             await self.link.request(EndSession(number, reason))
         except RaftmftError as error:
-            log.info("could not report the end of session %d to the node: %s", number, error,
-                     extra=fields(reason=reason, **about))
+            log.info(
+                "could not report the end of session %d to the node: %s",
+                number,
+                error,
+                extra=fields(reason=reason, **about),
+            )
 
 
 def _is_idle(connection: ClientConnection) -> bool:

@@ -90,9 +90,14 @@ class CopyReceiver:
     def _receive(self, request: Incoming) -> None:
         chunk_id, then = request.args
         me = self._peers.view.me
-        if not (isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE and 0 < len(request.payload) <= MAX_STORED
-                and isinstance(then, list) and all(isinstance(member, str) for member in then)
-                and len({me, request.member, *then}) == len(then) + 2):
+        if not (
+            isinstance(chunk_id, bytes)
+            and len(chunk_id) == ID_SIZE
+            and 0 < len(request.payload) <= MAX_STORED
+            and isinstance(then, list)
+            and all(isinstance(member, str) for member in then)
+            and len({me, request.member, *then}) == len(then) + 2
+        ):
             raise RaftmftError("the request is malformed, or its chain contains a loop")
         copy, chunk = _Copy(request, [me, *then]), Encoded(chunk_id, request.payload, request.is_encrypted)
         if then:
@@ -152,8 +157,11 @@ class CopyReceiver:
 
     def _write(self, chunks: dict[int, Encoded]) -> tuple[dict[int, Location], dict[int, str]]:
         """Verifies, appends and syncs the chunks. Returns the places of those that are stored, and the refusals."""
-        refusals = {number: "the chunk does not match its hash: it was damaged in transit"
-                    for number, chunk in chunks.items() if not chunk.is_intact()}
+        refusals = {
+            number: "the chunk does not match its hash: it was damaged in transit"
+            for number, chunk in chunks.items()
+            if not chunk.is_intact()
+        }
         intact = [number for number in chunks if number not in refusals]
         is_direct = any(len(chunk.stored) >= CHUNK_SIZE for chunk in chunks.values())
         places: list[Location] = []

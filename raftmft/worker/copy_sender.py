@@ -27,8 +27,13 @@ MAX_REFUSAL_CHARACTERS = 300
 MAX_OPEN_SEGMENTS = 2
 
 
-def send_along(peers: Peers, members: Sequence[str], chunk: Encoded, on_result: Callable[[str, str], None],
-               on_failure: Callable[[str], None]) -> None:
+def send_along(
+    peers: Peers,
+    members: Sequence[str],
+    chunk: Encoded,
+    on_result: Callable[[str, str], None],
+    on_failure: Callable[[str], None],
+) -> None:
     """Sends a chunk along a chain. Calls `on_result` once per member, or `on_failure` once for all that remain."""
     left = set(members)
 
@@ -47,8 +52,9 @@ def send_along(peers: Peers, members: Sequence[str], chunk: Encoded, on_result: 
         if left:
             on_failure(reason)
 
-    peers.request(members[0], PUT, (chunk.id, members[1:]), chunk.stored, is_encrypted=chunk.is_encrypted,
-                  on_progress=take).add_done_callback(ended)
+    peers.request(
+        members[0], PUT, (chunk.id, members[1:]), chunk.stored, is_encrypted=chunk.is_encrypted, on_progress=take
+    ).add_done_callback(ended)
 
 
 class CopySender:
@@ -94,8 +100,9 @@ class CopySender:
             self._send(order, reading.result())
 
     def _send(self, order: SendChunk, chunk: Encoded) -> None:
-        send_along(self._peers, order.members, chunk, partial(self._answered, order.order),
-                   partial(self._failed, order.order))
+        send_along(
+            self._peers, order.members, chunk, partial(self._answered, order.order), partial(self._failed, order.order)
+        )
 
     def _answered(self, order: int, member: str, refusal: str) -> None:
         self._next_report().results.append((order, member, refusal))

@@ -45,15 +45,27 @@ class FtpService:
             self._settings = replace(FtpSettings.of(config, self._count), is_reserved=are_exhausted)
         return self._settings
 
-    def begin(self, connection: socket.socket, client: Client, config: FtpConfig, offers: Offers, *,
-              is_implicit: bool, session: bytes) -> None:
+    def begin(
+        self,
+        connection: socket.socket,
+        client: Client,
+        config: FtpConfig,
+        offers: Offers,
+        *,
+        is_implicit: bool,
+        session: bytes,
+    ) -> None:
         """Begins to serve a control connection. `session` identifies a relayed one, and is otherwise empty."""
         settings, entry = self.settings(config), None
         try:
             tls = SessionTls(offers, config.client_cas, client.address)
         except OSError as error:
-            self._no_context.say("cannot serve the FTP connection from %s: %s; run raftmft doctor", client.address,
-                                 error, extra=fields(address=client.address))
+            self._no_context.say(
+                "cannot serve the FTP connection from %s: %s; run raftmft doctor",
+                client.address,
+                error,
+                extra=fields(address=client.address),
+            )
             connection.close()
             self._connections.ended_without_login(client)
             return
@@ -61,7 +73,8 @@ class FtpService:
             settings = replace(settings, plain_networks=())  # the other member may not know of a new network yet
             entry = self._relayed[session] = RelayedPorts()
         task = self._connections.spawn(
-            self._server.serve(connection, client, settings, tls, is_implicit=is_implicit, entry=entry))
+            self._server.serve(connection, client, settings, tls, is_implicit=is_implicit, entry=entry)
+        )
         if session:
             task.add_done_callback(lambda _: self._relayed.pop(session).close())
 

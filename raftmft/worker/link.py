@@ -47,8 +47,9 @@ class Link(asyncio.Protocol):
         self.on_notification: Callable[[Message], None] = lambda message: None
         """Called with each notification from the node, before any later message is handled."""
 
-    async def request(self, message: Request[_Reply], operation_id: str = "",
-                      order: wire.Order | None = None) -> _Reply:
+    async def request(
+        self, message: Request[_Reply], operation_id: str = "", order: wire.Order | None = None
+    ) -> _Reply:
         """Sends a request and returns the node's reply.
 
         Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node
@@ -151,8 +152,15 @@ class Link(asyncio.Protocol):
         except RaftmftError as error:
             reply = wire.failure(number, wire.FAILED, str(error))
         except Exception as error:  # without a reply, the request would occupy its slot forever
-            log.exception("the node's request %s failed", call.name, extra=fields(
-                request=call.name, session=getattr(message, "session", None), upload=getattr(message, "upload", None)))
+            log.exception(
+                "the node's request %s failed",
+                call.name,
+                extra=fields(
+                    request=call.name,
+                    session=getattr(message, "session", None),
+                    upload=getattr(message, "upload", None),
+                ),
+            )
             reply = wire.failure(number, wire.FAILED, f"{call.name} failed inside the worker ({type(error).__name__})")
         self._write(reply)
 

@@ -173,8 +173,9 @@ class LocalReads:
             return self._open(reader, message, record, operation_id, began_s)
         return reader.answer(message, record)
 
-    def _open(self, reader: StateReader, request: OpenFile, record: Record, operation_id: str,
-              began_s: float) -> Opened | _Unsynced | None:
+    def _open(
+        self, reader: StateReader, request: OpenFile, record: Record, operation_id: str, began_s: float
+    ) -> Opened | _Unsynced | None:
         # For a checksum, the node adds the digests that it has cached.
         if not self.may_open or self._places is None or request.checksum:
             return None
@@ -190,9 +191,24 @@ class LocalReads:
         opened.open, opened.places = self._next_open, list(map(self._places.get, opened.content.id_list()))
         if len(opened.places) > 1 and None in opened.places:
             return None  # the node locates all chunks in one reply
-        if not self._report(OpenedLocally(
-                request.session, opened.open, request.path, resolved, opened.file, opened.version, opened.content,
-                opened.digest, at, operation_id, time.monotonic() - began_s, label, time_ms, position)):
+        if not self._report(
+            OpenedLocally(
+                request.session,
+                opened.open,
+                request.path,
+                resolved,
+                opened.file,
+                opened.version,
+                opened.content,
+                opened.digest,
+                at,
+                operation_id,
+                time.monotonic() - began_s,
+                label,
+                time_ms,
+                position,
+            )
+        ):
             return None
         self._next_open += 1
         if not payload or journal is None:

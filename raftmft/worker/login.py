@@ -38,8 +38,9 @@ class NodeAuthenticator:
     async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
         return await self._commit(client, user, LogIn(user, client.address, client.number, proof, client.software))
 
-    async def log_in_by_password(self, client: Client, user: str, password: str,
-                                 new_password: str | None = None) -> UserSession:
+    async def log_in_by_password(
+        self, client: Client, user: str, password: str, new_password: str | None = None
+    ) -> UserSession:
         request = LogInByPassword(user, client.address, client.number, password, new_password, client.software)
         return await self._commit(client, user, request)
 

@@ -139,7 +139,8 @@ class Worker:
         if hello.traces_endpoint:
             traces.start(hello.traces_endpoint, "raftmft-worker", hello.node_name, hello.traces_proxy)
         writer = self._writer = ChunkWriter(
-            self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys)
+            self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys
+        )
         self._sender = CopySender(self._link, self._peers, writer.outbox, hello.store_dir)
         copies = SegmentWriter(hello.store_dir, hello.writer + COPIES, hello.segment_bytes, last_number=0)
         self._receiver = CopyReceiver(self._link, self._peers, copies, self._disk_failed)
@@ -169,16 +170,18 @@ class Worker:
             self._connections.pacer.receive(message)
 
     def _use_settings(self, settings: Settings) -> None:
-        """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately.
-        """
+        """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately."""
         connections = self._connections
         assert connections is not None and self._receiver is not None and self._writer is not None
         self._writer.stores_pieces = settings.stores_pieces
         self._receiver.deduplicates = settings.deduplicates_copies
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads
-        self._tls_offers = Offers(settings.https_certificate, lambda: self._link.request(GetRsaCertificate()),
-                                  allows_old_ciphers=settings.allows_old_tls_ciphers)
+        self._tls_offers = Offers(
+            settings.https_certificate,
+            lambda: self._link.request(GetRsaCertificate()),
+            allows_old_ciphers=settings.allows_old_tls_ciphers,
+        )
         self._ftp_config = settings.ftp
         self._https_proxies = [parse_network(network) for network in settings.https_proxies]
         authenticator = NodeAuthenticator(self._link, connections)
@@ -285,8 +288,13 @@ class Worker:
         if isinstance(message, handover.NewPull):
             self._arrived_from_job(connection, message)
             return
-        client = Client(message.address, message.connection, message.limit_s, identification=message.identification,
-                        gateway=message.gateway)
+        client = Client(
+            message.address,
+            message.connection,
+            message.limit_s,
+            identification=message.identification,
+            gateway=message.gateway,
+        )
         if self._is_full(connection, client, message.protocol):
             self._connections.ended_without_login(client)
         elif message.protocol == HTTPS:
@@ -307,8 +315,14 @@ class Worker:
 
     def _arrived_by_ftp(self, connection: socket.socket, message: handover.NewFtpConnection) -> None:
         assert self._connections is not None
-        client = Client(message.address, message.connection, message.limit_s, server_host=message.server_host,
-                        is_proxied=message.is_proxied, gateway=message.gateway)
+        client = Client(
+            message.address,
+            message.connection,
+            message.limit_s,
+            server_host=message.server_host,
+            is_proxied=message.is_proxied,
+            gateway=message.gateway,
+        )
         if self._is_full(connection, client, FTPS) or not self._connections.has_capacity() or not self._ftp_config:
             connection.close()
             self._connections.ended_without_login(client)
@@ -316,8 +330,14 @@ class Worker:
         connection.setblocking(False)
         with suppress(OSError):  # the server will notice that the connection is lost
             connection.send(message.acknowledgment)
-        self._ftp.begin(connection, client, self._ftp_config, self._tls_offers, is_implicit=message.is_implicit,
-                        session=message.session)
+        self._ftp.begin(
+            connection,
+            client,
+            self._ftp_config,
+            self._tls_offers,
+            is_implicit=message.is_implicit,
+            session=message.session,
+        )
 
     def _arrived_from_job(self, stream: socket.socket, message: handover.NewPull) -> None:
         from raftmft.protocols.pull.server import PullConnection
@@ -336,8 +356,11 @@ class Worker:
         now = time.monotonic()
         if now - self._full_logged_s > FULL_LOG_EVERY_S:
             self._full_logged_s = now
-            log.warning("refused %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
-                        client.address, extra=fields(address=client.address))
+            log.warning(
+                "refused %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
+                client.address,
+                extra=fields(address=client.address),
+            )
         if protocol != SFTP:
             connection.close()
         else:
@@ -370,8 +393,12 @@ class Worker:
         try:
             await loop.connect_accepted_socket(lambda: Connection(loop, options, client, self._timings), connection)
         except OSError as error:
-            log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
-                      extra=fields(address=client.address))
+            log.debug(
+                "a connection from %s was lost before it could be served: %s",
+                client.address,
+                error,
+                extra=fields(address=client.address),
+            )
             connection.close()
             self._connections.ended_without_login(client)
 

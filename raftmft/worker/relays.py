@@ -39,8 +39,11 @@ class Relays:
         number = message.relay
         self._latest = max(self._latest, number)
         if len(sockets) != 2 or descriptors.are_few(sockets[1].fileno()):
-            self._refusals.say("cannot relay %s: this worker is running out of file descriptors (raise ulimit -n or "
-                               "LimitNOFILE=)", message.address, extra=fields(address=message.address))
+            self._refusals.say(
+                "cannot relay %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
+                message.address,
+                extra=fields(address=message.address),
+            )
             self._cut_early.add(number)
         if number in self._cut_early:
             self._cut_early.discard(number)
@@ -78,8 +81,9 @@ class Relays:
         settings = self._ftp_settings()
         try:
             keep_alive(client, settings.keepalive_s)
-            dial = partial(_dial, target.family, target.getpeername(),
-                           lambda: self._link.request(SignDataLink(message.relay)))
+            dial = partial(
+                _dial, target.family, target.getpeername(), lambda: self._link.request(SignDataLink(message.relay))
+            )
         except OSError:  # one side has already gone
             return
         who = Client(message.address, 0, 0, server_host=message.server_host, is_proxied=message.is_proxied)

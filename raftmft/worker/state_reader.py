@@ -104,8 +104,12 @@ class StateReader:
         self._failed_s = time.monotonic()
         if self._failed_s - self._logged_s >= LOG_ERRORS_EVERY_S:
             self._logged_s = self._failed_s
-            log.warning("this worker could not read %s (%s: %s); the node answers its requests meanwhile", self._path,
-                        type(error).__name__, error)
+            log.warning(
+                "this worker could not read %s (%s: %s); the node answers its requests meanwhile",
+                self._path,
+                type(error).__name__,
+                error,
+            )
 
 
 class _Questions:
@@ -115,13 +119,21 @@ class _Questions:
         self.view = view
         self._answers = answers.Answers(view.fs.namespace, view.fs.uploads, view.pending, view.tombstones)
         self.by_kind: dict[type, Callable[[Any, Record], object]] = {
-            Stat: self._stat, ListDirectory: self._list, OpenFile: self._open, PrepareUpload: self._prepare}
+            Stat: self._stat,
+            ListDirectory: self._list,
+            OpenFile: self._open,
+            PrepareUpload: self._prepare,
+        }
 
     def is_repeatable(self, request: Stat, found: Found) -> bool:
         """Whether an answer depends neither on the time, nor on the session's uploads, nor on following links."""
         may_have_rows = self.view.state.cache.may_have_rows
-        return (found.entry is not None and found.entry.kind == "file" and found.path == request.path
-                and not (request.own or found.caveat or may_have_rows["held"] or may_have_rows["tombstones"]))
+        return (
+            found.entry is not None
+            and found.entry.kind == "file"
+            and found.path == request.path
+            and not (request.own or found.caveat or may_have_rows["held"] or may_have_rows["tombstones"])
+        )
 
     def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
         user, path = reader(self.view.state, request.session).user, request.path
@@ -135,8 +147,9 @@ class _Questions:
         is_published = entry is not None and entry.id == resolved.inode != 0
         if not (is_published or (entry is None and not resolved.inode)):
             return None
-        if record.uploads and (resolved.path != path
-                               or record.may_change(resolved.name, resolved.inode, entry.nlink if entry else 0)):
+        if record.uploads and (
+            resolved.path != path or record.may_change(resolved.name, resolved.inode, entry.nlink if entry else 0)
+        ):
             return None
         return found
 
@@ -167,8 +180,11 @@ class _Questions:
         value, principal, resolved = found
         if view.pending.own(principal.user, path) is not None:
             return None  # the node waits for the verdict
-        if record.uploads and (resolved != path_text(path)
-                               or record.may_change(path[-1], value["file"], value["attrs"]["nlink"])):
+        if record.uploads and (
+            resolved != path_text(path) or record.may_change(path[-1], value["file"], value["attrs"]["nlink"])
+        ):
             return None
-        return LocalOpen(answers.opened(0, value, answers.content_of(value), [], {}),
-                         view.fs.opens.deferred(value, principal, resolved, view.applied(), time.time_ns() // 10**6))
+        return LocalOpen(
+            answers.opened(0, value, answers.content_of(value), [], {}),
+            view.fs.opens.deferred(value, principal, resolved, view.applied(), time.time_ns() // 10**6),
+        )

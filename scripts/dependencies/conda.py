@@ -54,8 +54,11 @@ def update() -> list[str]:
         pins = Path(directory, "pins.yml")
         pins.write_text(json.dumps({"pinned_packages": RANGES}))
         plan = _create(Path(directory, "prefix"), "--rc-file", str(pins), "--dry-run", "python", "openssl")
-    newest = [Package(here, each["name"], each["version"], each["build"], each["sha256"])
-              for each in plan["actions"]["LINK"] if each["name"] in BUNDLED]
+    newest = [
+        Package(here, each["name"], each["version"], each["build"], each["sha256"])
+        for each in plan["actions"]["LINK"]
+        if each["name"] in BUNDLED
+    ]
     rows = sorted(astuple(each) for each in [*newest, *(each for each in before if each.platform != here)])
     LOCK.write_text(HEADER + "".join(" ".join(row) + "\n" for row in rows))
     return [f"{each.name}: {each.version} ({each.build})" for each in newest if each not in before]
@@ -66,8 +69,15 @@ def install(prefix: Path) -> list[Component]:
     packages = [each for each in locked() if each.platform == _platform()]
     if not packages:
         sys.exit(f"{LOCK.name} has no packages for {_platform()}; add them with ./scripts/lock --runtime")
-    _create(prefix, "--no-deps", "--no-pyc", "--always-copy", "--relocate-prefix", COMPILED_IN_PREFIX,
-            *(f"{each.name}=={each.version}={each.build}" for each in packages))
+    _create(
+        prefix,
+        "--no-deps",
+        "--no-pyc",
+        "--always-copy",
+        "--relocate-prefix",
+        COMPILED_IN_PREFIX,
+        *(f"{each.name}=={each.version}={each.build}" for each in packages),
+    )
     return [_verified(prefix, each) for each in packages]
 
 
@@ -78,9 +88,14 @@ def _verified(prefix: Path, package: Package) -> Component:
         sys.exit(f"the checksum of {package.name} {package.version} differs from {LOCK.name}; check your mirror")
     licenses = Path(record["extracted_package_dir"], "info/licenses")
     texts = {file.name: file.read_text("utf-8", "replace") for file in licenses.rglob("*") if file.is_file()}
-    component = Component(package.name, record["license"], package.version,
-                          f"pkg:conda/{package.name}@{package.version}?build={package.build}&channel=conda-forge"
-                          f"&subdir={package.platform}", texts=_SQLITE_NOTICE if package.name == "libsqlite" else texts)
+    component = Component(
+        package.name,
+        record["license"],
+        package.version,
+        f"pkg:conda/{package.name}@{package.version}?build={package.build}&channel=conda-forge"
+        f"&subdir={package.platform}",
+        texts=_SQLITE_NOTICE if package.name == "libsqlite" else texts,
+    )
     check(component)
     return component
 
@@ -94,8 +109,22 @@ def _platform() -> str:
 def _create(prefix: Path, *words: str) -> Any:
     if not shutil.which("micromamba"):
         sys.exit("micromamba is needed to download Python from conda-forge; install it, and put it on the PATH")
-    done = subprocess.run(["micromamba", "create", "--yes", "--json", "--override-channels", "--channel", "conda-forge",
-                           "--prefix", str(prefix), *words], capture_output=True, text=True)
+    done = subprocess.run(
+        [
+            "micromamba",
+            "create",
+            "--yes",
+            "--json",
+            "--override-channels",
+            "--channel",
+            "conda-forge",
+            "--prefix",
+            str(prefix),
+            *words,
+        ],
+        capture_output=True,
+        text=True,
+    )
     if done.returncode:
         sys.exit(f"micromamba failed: {' '.join((done.stderr or done.stdout).split())[-600:]}")
     return json.loads(done.stdout)

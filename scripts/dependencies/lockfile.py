@@ -17,8 +17,9 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
 LOCK = CHECKOUT / "requirements.lock"
-_ENTRY = re.compile(r"^(?P<text>(?P<name>[\w.-]+)==(?P<version>\S+)(?:.*\\\n)*.*)(?:\n +# groups: (?P<groups>.*))?",
-                    re.MULTILINE)
+_ENTRY = re.compile(
+    r"^(?P<text>(?P<name>[\w.-]+)==(?P<version>\S+)(?:.*\\\n)*.*)(?:\n +# groups: (?P<groups>.*))?", re.MULTILINE
+)
 
 
 @dataclass(frozen=True)
@@ -33,8 +34,10 @@ class Entry:
 
 def parse(text: str) -> list[Entry]:
     """Returns the entries of a lock file, or of the output of `uv pip compile`."""
-    return [Entry(match["name"], match["version"], match["text"], frozenset((match["groups"] or "").split()))
-            for match in _ENTRY.finditer(text)]
+    return [
+        Entry(match["name"], match["version"], match["text"], frozenset((match["groups"] or "").split()))
+        for match in _ENTRY.finditer(text)
+    ]
 
 
 def declared_groups() -> dict[str, list[str]]:
@@ -51,8 +54,10 @@ def select(groups: set[str]) -> list[Entry]:
     entries = parse(LOCK.read_text())
     known = {group for entry in entries for group in entry.groups}
     if unknown := groups - known:
-        sys.exit(f"{LOCK.name} has no group {', '.join(sorted(unknown))}; choose from {', '.join(sorted(known))}, "
-                 "or run ./scripts/lock --keep after changing setup.cfg")
+        sys.exit(
+            f"{LOCK.name} has no group {', '.join(sorted(unknown))}; choose from {', '.join(sorted(known))}, "
+            "or run ./scripts/lock --keep after changing setup.cfg"
+        )
     return [entry for entry in entries if entry.groups & groups]
 
 

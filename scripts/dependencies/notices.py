@@ -38,8 +38,13 @@ def notices(components: list[Component]) -> str:
     """Returns a list of the libraries, followed by the license files of each."""
     lines = [INTRODUCTION, *map(_row, components)]
     for component in components:
-        lines += ["", "=" * 79, f"{component.name} {component.version}", f"License: {component.license}",
-                  f"Project: {component.website or component.purl}"]
+        lines += [
+            "",
+            "=" * 79,
+            f"{component.name} {component.version}",
+            f"License: {component.license}",
+            f"Project: {component.website or component.purl}",
+        ]
         if component.parts:
             lines += ["Built with:", *map(_row, component.parts)]
         for name, text in sorted(component.texts.items()):
@@ -48,22 +53,35 @@ def notices(components: list[Component]) -> str:
 
 
 def _cyclonedx(component: Component) -> dict[str, object]:
-    fields = {"type": "library", "name": component.name, "version": component.version, "purl": component.purl,
-              "licenses": component.license and [{"expression": component.license}],
-              "externalReferences": component.website and [{"type": "website", "url": component.website}],
-              "components": [_cyclonedx(part) for part in component.parts]}
+    fields = {
+        "type": "library",
+        "name": component.name,
+        "version": component.version,
+        "purl": component.purl,
+        "licenses": component.license and [{"expression": component.license}],
+        "externalReferences": component.website and [{"type": "website", "url": component.website}],
+        "components": [_cyclonedx(part) for part in component.parts],
+    }
     return {key: value for key, value in fields.items() if value}
 
 
 def bill_of_materials(components: list[Component]) -> str:
     """Returns a CycloneDX 1.6 document in JSON."""
     product = _cyclonedx(Component("raftmft", "Apache-2.0", __version__))
-    return json.dumps({
-        "bomFormat": "CycloneDX", "specVersion": "1.6", "version": 1,
-        "metadata": {"component": product | {"type": "application", "bom-ref": "raftmft"}},
-        "components": [_cyclonedx(component) | {"bom-ref": component.purl} for component in components],
-        "dependencies": [{"ref": "raftmft", "dependsOn": [component.purl for component in components]}],
-    }, indent=2) + "\n"
+    return (
+        json.dumps(
+            {
+                "bomFormat": "CycloneDX",
+                "specVersion": "1.6",
+                "version": 1,
+                "metadata": {"component": product | {"type": "application", "bom-ref": "raftmft"}},
+                "components": [_cyclonedx(component) | {"bom-ref": component.purl} for component in components],
+                "dependencies": [{"ref": "raftmft", "dependsOn": [component.purl for component in components]}],
+            },
+            indent=2,
+        )
+        + "\n"
+    )
 
 
 def write(directory: Path, components: list[Component]) -> None:

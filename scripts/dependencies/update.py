@@ -23,8 +23,23 @@ def resolve(requirements: list[str], preferred: list[Entry], *options: str) -> l
     with TemporaryDirectory() as directory:
         output = Path(directory, "requirements.txt")  # uv reads its preferences from the output file
         output.write_text("".join(f"{entry.text}\n" for entry in preferred))
-        command = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--universal", "--no-annotate",
-                   "--python", sys.executable, "--python-version", OLDEST_PYTHON, "--output-file", str(output)]
+        command = [
+            sys.executable,
+            "-m",
+            "uv",
+            "pip",
+            "compile",
+            "-",
+            "--quiet",
+            "--universal",
+            "--no-annotate",
+            "--python",
+            sys.executable,
+            "--python-version",
+            OLDEST_PYTHON,
+            "--output-file",
+            str(output),
+        ]
         if subprocess.run([*command, *options], input="\n".join(requirements), text=True).returncode:
             sys.exit(f"the requirements could not be resolved, so {LOCK.name} is unchanged")
         return parse(output.read_text())
@@ -37,7 +52,8 @@ def render(preferred: list[Entry]) -> str:
     needs = {group: {entry.name for entry in resolve(lines, entries)} for group, lines in groups.items()}
     return HEADER + "".join(
         f"{entry.text}\n    # groups: {' '.join(group for group in groups if entry.name in needs[group])}\n"
-        for entry in entries)
+        for entry in entries
+    )
 
 
 def _versions(entries: list[Entry], name: str) -> str:
@@ -49,8 +65,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/lock", description=__doc__, epilog="example: ./scripts/lock trio")
     parser.add_argument("packages", nargs="*", metavar="PACKAGE", help="update only these packages")
     parser.add_argument("--keep", action="store_true", help="change only what setup.cfg requires")
-    parser.add_argument("--runtime", action="store_true",
-                        help=f"instead, update Python, SQLite and OpenSSL in {conda.LOCK.name} for this platform")
+    parser.add_argument(
+        "--runtime",
+        action="store_true",
+        help=f"instead, update Python, SQLite and OpenSSL in {conda.LOCK.name} for this platform",
+    )
     options = parser.parse_args()
     if options.runtime:
         print("\n".join(conda.update()) or "no version has changed")
@@ -63,8 +82,11 @@ def main() -> None:
     text = render([entry for entry in before if entry.name not in chosen] if chosen or options.keep else [])
     LOCK.write_text(text)
     after = parse(text)
-    changes = [f"{name}: {old} -> {new}" for name in sorted({entry.name for entry in before + after})
-               if (old := _versions(before, name)) != (new := _versions(after, name))]
+    changes = [
+        f"{name}: {old} -> {new}"
+        for name in sorted({entry.name for entry in before + after})
+        if (old := _versions(before, name)) != (new := _versions(after, name))
+    ]
     print("\n".join(changes) or "no version has changed")
 
 

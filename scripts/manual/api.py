@@ -12,8 +12,15 @@ from raftmft.server.admin.app import admin_api
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 from scripts.manual.stand_in import stand_in_node
 
-_TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
-          "object": "object", "objects": "list of objects"}
+_TYPES = {
+    "text": "string",
+    "texts": "list of strings",
+    "whole": "integer",
+    "flag": "boolean",
+    "time": "ISO 8601 time",
+    "object": "object",
+    "objects": "list of objects",
+}
 _SOURCE = "the operations in `raftmft/server` and `raftmft/features`"
 
 
@@ -25,11 +32,15 @@ def api_pages() -> dict[str, str]:
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)
     blocks = [
-        paragraph("[This guide](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
-                  "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
-                  f"`{V1}/openapi.json` also has the schema of each response."),
-        paragraph("Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "
-                  f"routes need no token: {codes(route.path for route in open_routes)}."),
+        paragraph(
+            "[This guide](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
+            "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
+            f"`{V1}/openapi.json` also has the schema of each response."
+        ),
+        paragraph(
+            "Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "
+            f"routes need no token: {codes(route.path for route in open_routes)}."
+        ),
         "## Resources",
         "\n".join(f"- [/{resource}](api/{resource}.md)" for resource in sorted(by_resource)),
         "## Errors",
@@ -39,8 +50,9 @@ def api_pages() -> dict[str, str]:
     pages = {"api.md": page("Admin API", _SOURCE, *blocks)}
     for resource, its_operations in by_resource.items():
         sections = [block for operation in its_operations for block in _section(operation)]
-        pages[f"api/{resource}.md"] = page(f"Admin API: /{resource}", _SOURCE,
-                                           "See also [all resources and the errors](../api.md).", *sections)
+        pages[f"api/{resource}.md"] = page(
+            f"Admin API: /{resource}", _SOURCE, "See also [all resources and the errors](../api.md).", *sections
+        )
     return pages
 
 
@@ -49,9 +61,10 @@ def _section(operation: Operation) -> Iterator[str]:
     managers = ", or `manager` for its own groups" if operation.managers else ""
     yield paragraph(f"{sentence(operation.summary)} Role: `{operation.needs}`{managers}.")
     places = (("path", operation.where), ("query", operation.query), ("body", operation.body))
-    yield table(("Parameter", "In", "Type", "Description"),
-                [_row(field, place, field.required or place == "path")
-                 for place, fields in places for field in fields])
+    yield table(
+        ("Parameter", "In", "Type", "Description"),
+        [_row(field, place, field.required or place == "path") for place, fields in places for field in fields],
+    )
 
 
 def _row(field: Field, place: str, is_required: bool) -> tuple[str, str, str, str]:

@@ -28,13 +28,19 @@ def commands_pages() -> dict[str, str]:
     paths = {heading: f"commands/{heading.lower().replace(' ', '-')}.md" for heading in HEADINGS}
     shared = _options(_child(cli, "status"))
     blocks = [
-        paragraph("`raftmft help COMMAND` prints the same information in a terminal. "
-                  "[The command line](../operations/cli.md) explains what the commands have in common, and "
-                  "[Stable interfaces](../surface.md) describes their JSON output and how to write sizes and times. "
-                  "See also the [exit codes](exit-codes.md)."),
-        table(("Topic", "Commands"),
-              [(f"[{heading}]({path})", ", ".join(f"[`{name}`]({path}#raftmft-{name})" for name in HEADINGS[heading]))
-               for heading, path in paths.items()]),
+        paragraph(
+            "`raftmft help COMMAND` prints the same information in a terminal. "
+            "[The command line](../operations/cli.md) explains what the commands have in common, and "
+            "[Stable interfaces](../surface.md) describes their JSON output and how to write sizes and times. "
+            "See also the [exit codes](exit-codes.md)."
+        ),
+        table(
+            ("Topic", "Commands"),
+            [
+                (f"[{heading}]({path})", ", ".join(f"[`{name}`]({path}#raftmft-{name})" for name in HEADINGS[heading]))
+                for heading, path in paths.items()
+            ],
+        ),
         "## Common options",
         "Every command accepts `-h` or `--help`. `raftmft --version` prints the version.",
         "### Connection options",
@@ -46,8 +52,9 @@ def commands_pages() -> dict[str, str]:
     pages = {"commands.md": page("Commands", _SOURCE, *blocks)}
     for heading, names in HEADINGS.items():
         sections = [block for name in names for block in _section(f"raftmft {name}", _child(cli, name), "##")]
-        pages[paths[heading]] = page(f"Commands: {heading}", _SOURCE, "See also [all commands](../commands.md).",
-                                     *sections)
+        pages[paths[heading]] = page(
+            f"Commands: {heading}", _SOURCE, "See also [all commands](../commands.md).", *sections
+        )
     return pages
 
 
@@ -59,8 +66,11 @@ def _child(group: click.Group, name: str) -> click.Command:
 
 def _options(command: click.Command) -> dict[str, click.Option]:
     """Returns the visible options by their longest name."""
-    return {max(option.opts, key=len): option for option in command.params
-            if isinstance(option, click.Option) and not option.hidden}
+    return {
+        max(option.opts, key=len): option
+        for option in command.params
+        if isinstance(option, click.Option) and not option.hidden
+    }
 
 
 def _section(path: str, command: click.Command, rank: str) -> Iterator[str]:

@@ -13,8 +13,10 @@ from scripts.manual.markup import table
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 DOCS = CHECKOUT / "docs"
-DESIGNS = {path: path.parent.relative_to(CHECKOUT / "raftmft").as_posix()
-           for path in sorted((CHECKOUT / "raftmft").rglob("DESIGN.md"), key=lambda path: path.parent)}
+DESIGNS = {
+    path: path.parent.relative_to(CHECKOUT / "raftmft").as_posix()
+    for path in sorted((CHECKOUT / "raftmft").rglob("DESIGN.md"), key=lambda path: path.parent)
+}
 """Design document -> its package, which is "." for the overview."""
 OUTSIDE = {
     CHECKOUT / "CHANGELOG.md": "reference/changelog.md",
@@ -47,8 +49,13 @@ def index_page(generated: Mapping[str, str]) -> str:
 def internals_page() -> str:
     """Returns docs/internals/index.md."""
     page = DOCS / "internals" / "index.md"
-    rows = [(f"[{_title(path.read_text(encoding='utf-8'))}]({os.path.relpath(path, page.parent)})",
-             f"`{path.parent.relative_to(CHECKOUT)}`") for path in DESIGNS]
+    rows = [
+        (
+            f"[{_title(path.read_text(encoding='utf-8'))}]({os.path.relpath(path, page.parent)})",
+            f"`{path.parent.relative_to(CHECKOUT)}`",
+        )
+        for path in DESIGNS
+    ]
     return _with_generated_end(page, [table(("Document", "Package"), rows)])
 
 

@@ -12,7 +12,8 @@ _LIST_MARKER = re.compile(r" (?=(?:[-+>#]|\d+[.)])(?: |$))")
 """A space before a word that would start a list, quote or heading at the beginning of a line."""
 _UNBREAKABLE = re.compile(r"`[^`]+`|\[[^\]]+\]\(")
 """A code span, or the label of a link."""
-_LITERAL = re.compile(r"""
+_LITERAL = re.compile(
+    r"""
     `(?P<code>[^`]+)`
   | (?<![\w'])'(?P<quoted>[^']+)'(?!\w)
   | (?<![^\s(])(?P<word>
@@ -20,14 +21,17 @@ _LITERAL = re.compile(r"""
       | \( [^\s()]+ = [^\s()]+ \)
       | -
     )(?=[.,;:)]*(?:\s|$))
-""", re.VERBOSE)
+""",
+    re.VERBOSE,
+)
 """Text that a user types: code, a quotation, an option, a path, or a word with characters that are markup."""
 
 
 def page(title: str, source: str, *blocks: str) -> str:
     """Returns a page with a notice that names its `source`. Empty blocks are omitted."""
-    notice = paragraph(f"*This page is generated from {source}. To change it, edit the source and run "
-                       "`./scripts/docs`.*")
+    notice = paragraph(
+        f"*This page is generated from {source}. To change it, edit the source and run `./scripts/docs`.*"
+    )
     return "\n\n".join(block for block in (f"# {title}", notice, *blocks) if block) + "\n"
 
 
@@ -65,7 +69,7 @@ def inline(text: str) -> str:
     text = " ".join(text.split())
     parts, position = [], 0
     for found in _LITERAL.finditer(text):
-        parts += [_escaped(text[position:found.start()]), f"`{found['code'] or found['quoted'] or found['word']}`"]
+        parts += [_escaped(text[position : found.start()]), f"`{found['code'] or found['quoted'] or found['word']}`"]
         position = found.end()
     return "".join([*parts, _escaped(text[position:])])
 

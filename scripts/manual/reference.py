@@ -27,5 +27,8 @@ def pages() -> dict[str, str]:
 def stale(generated: Mapping[str, str], directory: Path = contents.DOCS) -> list[str]:
     """Returns the pages in `directory` that are missing, differ from `generated`, or are no longer generated."""
     split_pages = sorted(path.relative_to(directory).as_posix() for path in directory.glob("reference/*/*.md"))
-    return [name for name in dict.fromkeys([*generated, *split_pages])
-            if not (directory / name).exists() or (directory / name).read_text(encoding="utf-8") != generated.get(name)]
+    return [
+        name
+        for name in dict.fromkeys([*generated, *split_pages])
+        if not (directory / name).exists() or (directory / name).read_text(encoding="utf-8") != generated.get(name)
+    ]

@@ -34,8 +34,10 @@ log = logging.getLogger("mkdocs.hooks.site")  # a strict build fails on warnings
 def on_config(config: MkDocsConfig) -> None:
     """Appends the design documents to the navigation, and makes anchors the same as on GitHub."""
     assert config.nav is not None
-    config.nav[-1]["Internals"] += [{"Architecture" if package == "." else f"Design: {package}": INCLUDED[path]}
-                                    for path, package in DESIGNS.items()]
+    config.nav[-1]["Internals"] += [
+        {"Architecture" if package == "." else f"Design: {package}": INCLUDED[path]}
+        for path, package in DESIGNS.items()
+    ]
     config.mdx_configs["toc"]["slugify"] = _github_anchor
     config.watch += [str(path) for path in INCLUDED if path.exists()]
 
@@ -52,6 +54,7 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
     """Returns the page with its links and code blocks translated."""
+
     def translate(found: re.Match[str]) -> str:
         if found["target"]:
             return _link(found, page.file)

@@ -28,12 +28,16 @@ _TYPES: dict[Any, str] = {str: "String", int: "Integer", bool: "Boolean", tuple[
 def options_page() -> str:
     """Returns docs/reference/options.md."""
     return page(
-        "Cluster options", "`raftmft/core/options.py`",
-        paragraph("Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
-                  "in [Configure a cluster](../operations/configuration.md). An empty value restores the default. "
-                  "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
-                  "cluster has reached that level."),
-        *(block for option in OPTIONS.values() for block in _option(option)))
+        "Cluster options",
+        "`raftmft/core/options.py`",
+        paragraph(
+            "Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
+            "in [Configure a cluster](../operations/configuration.md). An empty value restores the default. "
+            "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
+            "cluster has reached that level."
+        ),
+        *(block for option in OPTIONS.values() for block in _option(option)),
+    )
 
 
 def _option(option: Option) -> tuple[str, ...]:
@@ -48,23 +52,33 @@ def _option(option: Option) -> tuple[str, ...]:
 def client_guesses_page() -> str:
     """Returns docs/reference/client-guesses.md."""
     return page(
-        "Guesses about clients", "`raftmft/wire/client_guesses.py`",
-        paragraph("Where a protocol does not say what a client intends, the server infers it from the client's name "
-                  "or requests. See also [what a sender sees](../contract.md#what-a-sender-sees)."),
-        table(("Client or request", "Result", "Reason"), [(guess.sign, guess.effect, guess.reason) for guess in Guess]))
+        "Guesses about clients",
+        "`raftmft/wire/client_guesses.py`",
+        paragraph(
+            "Where a protocol does not say what a client intends, the server infers it from the client's name "
+            "or requests. See also [what a sender sees](../contract.md#what-a-sender-sees)."
+        ),
+        table(("Client or request", "Result", "Reason"), [(guess.sign, guess.effect, guess.reason) for guess in Guess]),
+    )
 
 
 def settings_page() -> str:
     """Returns docs/reference/settings.md."""
     hints = get_type_hints(Settings)
     return page(
-        "Host settings (raftmft.toml)", "`raftmft/node/host/settings.py`",
-        paragraph("Settings apply to one host. They are in the file `raftmft.toml` in the data directory, which "
-                  "`raftmft init`, `raftmft join` and `raftmft restore` create. The node reads the file when it "
-                  "starts, and the default applies to any key that is absent. See "
-                  "[Configure a cluster](../operations/configuration.md#settings-of-one-host)."),
-        table(("Key", "Default", "Values", "Description"),
-              [_setting_row(field, hints[field.name]) for field in dataclasses.fields(Settings)]))
+        "Host settings (raftmft.toml)",
+        "`raftmft/node/host/settings.py`",
+        paragraph(
+            "Settings apply to one host. They are in the file `raftmft.toml` in the data directory, which "
+            "`raftmft init`, `raftmft join` and `raftmft restore` create. The node reads the file when it "
+            "starts, and the default applies to any key that is absent. See "
+            "[Configure a cluster](../operations/configuration.md#settings-of-one-host)."
+        ),
+        table(
+            ("Key", "Default", "Values", "Description"),
+            [_setting_row(field, hints[field.name]) for field in dataclasses.fields(Settings)],
+        ),
+    )
 
 
 def _setting_row(field: dataclasses.Field[Any], hint: Any) -> tuple[str, str, str, str]:
@@ -86,12 +100,18 @@ def metrics_page() -> str:
                 families.append(family := kind(f"raftmft_{name}", text, labels=[label]))
                 family.add_metric(["name"], 0)
     return page(
-        "Metrics", "`raftmft/server/admin/metrics.py`, `raftmft/node/runtime/meters.py` and the features",
-        paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
-                  "[Monitoring and logs](../operations/monitoring.md) shows how to collect them."),
-        paragraph("A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "
-                  "the standard `process_*` metrics of its own process, such as CPU time and memory."),
-        table(("Name", "Type", "Description"), sorted(map(_metric_row, families))))
+        "Metrics",
+        "`raftmft/server/admin/metrics.py`, `raftmft/node/runtime/meters.py` and the features",
+        paragraph(
+            "Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
+            "[Monitoring and logs](../operations/monitoring.md) shows how to collect them."
+        ),
+        paragraph(
+            "A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "
+            "the standard `process_*` metrics of its own process, such as CPU time and memory."
+        ),
+        table(("Name", "Type", "Description"), sorted(map(_metric_row, families))),
+    )
 
 
 def _metric_row(family: Metric) -> tuple[str, str, str]:
@@ -104,22 +124,36 @@ def _metric_row(family: Metric) -> tuple[str, str, str]:
 def file_policies_page() -> str:
     """Returns docs/reference/file-policies.md."""
     return page(
-        "File policies", "`raftmft/core/fs/origins.py`",
-        paragraph("The origin of a file decides which policies apply to it. The rights, the patterns of `--names` "
-                  "without and with `!`, and the size (`--max-upload`) are the sender's "
-                  "[limits](../accounts/limits.md). The quota and the [inspection](../automation/inspection.md) are "
-                  "those of the target. Legal holds and write-once periods apply to every origin."),
-        table(("Origin", *POLICIES),
-              [(origin.title, *("Exempt" if policy in origin.exempt else "Applies" for policy in POLICIES))
-               for origin in ORIGINS]),
-        paragraph("For unpacked and decrypted files, see also "
-                  "[Limits of the sender](../automation/transform.md#limits-of-the-sender)."))
+        "File policies",
+        "`raftmft/core/fs/origins.py`",
+        paragraph(
+            "The origin of a file decides which policies apply to it. The rights, the patterns of `--names` "
+            "without and with `!`, and the size (`--max-upload`) are the sender's "
+            "[limits](../accounts/limits.md). The quota and the [inspection](../automation/inspection.md) are "
+            "those of the target. Legal holds and write-once periods apply to every origin."
+        ),
+        table(
+            ("Origin", *POLICIES),
+            [
+                (origin.title, *("Exempt" if policy in origin.exempt else "Applies" for policy in POLICIES))
+                for origin in ORIGINS
+            ],
+        ),
+        paragraph(
+            "For unpacked and decrypted files, see also "
+            "[Limits of the sender](../automation/transform.md#limits-of-the-sender)."
+        ),
+    )
 
 
 def exit_codes_page() -> str:
     """Returns docs/reference/exit-codes.md."""
     return page(
-        "Exit codes", "`raftmft/cli/common/exit_codes.py`",
-        paragraph("A `raftmft` command exits with one of these codes. The [command reference](commands.md) says what "
-                  "counts as a problem for each command that runs a check."),
-        table(("Code", "Meaning"), [(str(code), meaning) for code, meaning in MEANINGS.items()]))
+        "Exit codes",
+        "`raftmft/cli/common/exit_codes.py`",
+        paragraph(
+            "A `raftmft` command exits with one of these codes. The [command reference](commands.md) says what "
+            "counts as a problem for each command that runs a check."
+        ),
+        table(("Code", "Meaning"), [(str(code), meaning) for code, meaning in MEANINGS.items()]),
+    )

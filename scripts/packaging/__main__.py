@@ -30,10 +30,15 @@ def build(out: Path, revision: str, formats: list[str]) -> list[Path]:
         print(f"packing {', '.join(['the single file', *formats])}", file=sys.stderr)
         out.mkdir(parents=True, exist_ok=True)
         with ThreadPoolExecutor() as pool:
-            jobs = [pool.submit(single_file.build, root, out),
-                    *(pool.submit(PACKAGES[name][1], root, out, revision) for name in formats)]
-        copies = {wheel: wheel.name, root / runtime.NOTICES / notices.NOTICES: notices.NOTICES,
-                  root / runtime.NOTICES / notices.BILL_OF_MATERIALS: f"raftmft-{__version__}.cdx.json"}
+            jobs = [
+                pool.submit(single_file.build, root, out),
+                *(pool.submit(PACKAGES[name][1], root, out, revision) for name in formats),
+            ]
+        copies = {
+            wheel: wheel.name,
+            root / runtime.NOTICES / notices.NOTICES: notices.NOTICES,
+            root / runtime.NOTICES / notices.BILL_OF_MATERIALS: f"raftmft-{__version__}.cdx.json",
+        }
         files = [job.result() for job in jobs] + [Path(shutil.copy(path, out / name)) for path, name in copies.items()]
     sums = out / "SHA256SUMS"
     sums.write_text("".join(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files))
@@ -42,8 +47,11 @@ def build(out: Path, revision: str, formats: list[str]) -> list[Path]:
 
 def main() -> None:
     """Runs ./scripts/package."""
-    parser = argparse.ArgumentParser(prog="scripts/package", description=__doc__,
-                                     epilog="It needs micromamba and binutils. Example: ./scripts/package dist 2")
+    parser = argparse.ArgumentParser(
+        prog="scripts/package",
+        description=__doc__,
+        epilog="It needs micromamba and binutils. Example: ./scripts/package dist 2",
+    )
     parser.add_argument("directory", nargs="?", type=Path, default=CHECKOUT / "dist", help="default: dist")
     parser.add_argument("revision", nargs="?", default="1", help="the revision of the packages; default: 1")
     parser.add_argument("--no-packages", action="store_true", help="build neither the .deb nor the RPM")

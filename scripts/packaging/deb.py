@@ -24,8 +24,9 @@ def build(runtime: Path, out: Path, revision: str) -> Path:
         stage(runtime, root, units="lib/systemd/system", zsh_completions="usr/share/zsh/vendor-completions")
         files = sorted(path for path in root.rglob("*") if path.is_file() and not path.is_symlink())
         size_kib = sum(math.ceil(path.stat().st_size / 1024) for path in files)
-        control = fill(TEMPLATES / "control", version=__version__, revision=revision, architecture=architecture,
-                       kib=str(size_kib))
+        control = fill(
+            TEMPLATES / "control", version=__version__, revision=revision, architecture=architecture, kib=str(size_kib)
+        )
         checksums = [f"{_md5(path)}  {path.relative_to(root)}\n" for path in files if path != root / CONFIGURATION]
         write(root / "DEBIAN/control", control.encode())
         write(root / "DEBIAN/md5sums", "".join(checksums).encode())
@@ -34,8 +35,11 @@ def build(runtime: Path, out: Path, revision: str) -> Path:
             write(root / "DEBIAN" / name, maintainer_script(name).encode(), 0o755)
         (root / "DEBIAN").chmod(0o755)
         # Ubuntu's default is zstd, which dpkg reads only from Debian 12 on.
-        subprocess.run(["dpkg-deb", "--root-owner-group", "-Zxz", "-z1", "--build", root, package], check=True,
-                       stdout=subprocess.DEVNULL)
+        subprocess.run(
+            ["dpkg-deb", "--root-owner-group", "-Zxz", "-z1", "--build", root, package],
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
     return package
 
 

@@ -30,8 +30,13 @@ def strip(paths: Collection[Path]) -> None:
 
 def needs(path: Path) -> str:
     """Returns readelf's description of the libraries and symbol versions that a file needs."""
-    return subprocess.run(["readelf", "--wide", "--dynamic", "--version-info", path], check=True, capture_output=True,
-                          text=True, env={**os.environ, "LC_ALL": "C"}).stdout
+    return subprocess.run(
+        ["readelf", "--wide", "--dynamic", "--version-info", path],
+        check=True,
+        capture_output=True,
+        text=True,
+        env={**os.environ, "LC_ALL": "C"},
+    ).stdout
 
 
 def libraries(description: str) -> list[str]:
@@ -43,8 +48,11 @@ def problems(description: str, bundled: Collection[str]) -> list[str]:
     """Returns what a file needs that neither the build nor the oldest supported host has."""
     missing = [name for name in libraries(description) if name not in bundled and not HOST_LIBRARIES.fullmatch(name)]
     versions = re.findall(rf"Name: ({'|'.join(NEWEST_VERSIONS)})_(\S+) +Flags: none +Version", description)
-    return missing + [f"{family}_{version}" for family, version in versions
-                      if not re.fullmatch(r"[\d.]+", version) or _number(version) > _number(NEWEST_VERSIONS[family])]
+    return missing + [
+        f"{family}_{version}"
+        for family, version in versions
+        if not re.fullmatch(r"[\d.]+", version) or _number(version) > _number(NEWEST_VERSIONS[family])
+    ]
 
 
 def check(root: Path) -> None:
@@ -52,8 +60,10 @@ def check(root: Path) -> None:
     bundled = {path.name for path in root.rglob("*.so*")}
     for path in binaries(root):
         if found := problems(needs(path), bundled):
-            sys.exit(f"{path.relative_to(root)} needs {', '.join(found)}, which a host with glibc {OLDEST_GLIBC} may "
-                     "lack; lock another version of it")
+            sys.exit(
+                f"{path.relative_to(root)} needs {', '.join(found)}, which a host with glibc {OLDEST_GLIBC} may "
+                "lack; lock another version of it"
+            )
 
 
 def _number(version: str) -> tuple[int, ...]:

@@ -24,9 +24,13 @@ def build(runtime: Path, out: Path, revision: str) -> Path:
         (top / "magic").write_text("0 string \\177ELF ELF\n")
         macros = {"_topdir": top, "_rpmdir": top / "RPMS", "_dbpath": top / "database", "staged": top / "staged"}
         definitions = [f"--define={name} {value}" for name, value in macros.items()]
-        done = subprocess.run(["rpmbuild", "-bb", "--quiet", *definitions, top / "raftmft.spec"], text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                              env={**os.environ, "MAGIC": str(top / "magic")})
+        done = subprocess.run(
+            ["rpmbuild", "-bb", "--quiet", *definitions, top / "raftmft.spec"],
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            env={**os.environ, "MAGIC": str(top / "magic")},
+        )
         if done.returncode:
             sys.stderr.write(done.stdout)
             done.check_returncode()
@@ -36,5 +40,9 @@ def build(runtime: Path, out: Path, revision: str) -> Path:
 
 def spec(revision: str) -> str:
     # rpmbuild expands macros in scripts, even in their comments.
-    return fill(CHECKOUT / "deploy/rpm/raftmft.spec", version=__version__, revision=revision,
-                functions=shell_functions().replace("%", "%%"))
+    return fill(
+        CHECKOUT / "deploy/rpm/raftmft.spec",
+        version=__version__,
+        revision=revision,
+        functions=shell_functions().replace("%", "%%"),
+    )

@@ -26,9 +26,25 @@ from scripts.packaging import elf
 FILES = Path(__file__).with_name("files")
 GROUPS = {"base", "queues", "traces"}
 NOTICES = "share/doc/raftmft"
-UNUSED_MODULES = ("__pycache__", "site-packages", "config-*", "ensurepip", "idlelib", "test", "tkinter", "turtle*",
-                  "curses", "pydoc_data", "_test*", "_ctypes_test*", "_xx*", "xx*", "_tkinter*", "_curses*",
-                  "readline*")
+UNUSED_MODULES = (
+    "__pycache__",
+    "site-packages",
+    "config-*",
+    "ensurepip",
+    "idlelib",
+    "test",
+    "tkinter",
+    "turtle*",
+    "curses",
+    "pydoc_data",
+    "_test*",
+    "_ctypes_test*",
+    "_xx*",
+    "xx*",
+    "_tkinter*",
+    "_curses*",
+    "readline*",
+)
 SYSTEM_ZONES = "/usr/share/zoneinfo:/usr/lib/zoneinfo:/usr/share/lib/zoneinfo:/etc/zoneinfo"
 _WHEEL_POLICY = f"""\
 def manylinux_compatible(major, minor, architecture):
@@ -54,8 +70,26 @@ def build(root: Path, work: Path, revision: str) -> Path:
     elf.strip(elf.binaries(root))
     elf.check(root)
     # Bytecode that is never validated starts fastest, and stays valid when a package manager changes timestamps.
-    subprocess.run([root / "bin/python", "-I", "-B", "-m", "compileall", "-q", "-f", "-j0", "-s", root,
-                    "-p", conda.COMPILED_IN_PREFIX, "--invalidation-mode", "unchecked-hash", library], check=True)
+    subprocess.run(
+        [
+            root / "bin/python",
+            "-I",
+            "-B",
+            "-m",
+            "compileall",
+            "-q",
+            "-f",
+            "-j0",
+            "-s",
+            root,
+            "-p",
+            conda.COMPILED_IN_PREFIX,
+            "--invalidation-mode",
+            "unchecked-hash",
+            library,
+        ],
+        check=True,
+    )
     (root / "BUILD").write_text(f"{__version__}-{revision}-{_digest(root)[:12]}\n")
     for path in (root, *root.rglob("*")):
         if not path.is_symlink():

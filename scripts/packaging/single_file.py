@@ -37,8 +37,12 @@ print(*(line.split(maxsplit=5)[-1] for line in open("/proc/self/maps")), sep="")
 
 def build(runtime: Path, out: Path) -> Path:
     """Writes the file to the directory `out`, and returns its path."""
-    loaded = subprocess.run([runtime / "bin/python", "-I", "-S", "-B", "-X", "utf8", "-c", _LIST_LOADED_FILES],
-                            check=True, capture_output=True, text=True).stdout
+    loaded = subprocess.run(
+        [runtime / "bin/python", "-I", "-S", "-B", "-X", "utf8", "-c", _LIST_LOADED_FILES],
+        check=True,
+        capture_output=True,
+        text=True,
+    ).stdout
     parts = sorted({path for path in map(Path, loaded.splitlines()) if path.is_relative_to(runtime)})
     file = out / f"raftmft-{__version__}-linux-{platform.machine()}"
     file.unlink(missing_ok=True)
@@ -56,10 +60,14 @@ def packed(runtime: Path, parts: Sequence[Path]) -> bytes:
             if path not in parts:
                 tar.add(path, path.relative_to(runtime), recursive=False, filter=_anonymous)
     name = (runtime / "BUILD").read_text().strip()
-    values = {"ARCHITECTURE": platform.machine(), "LOADER": LOADERS[platform.machine()], "GLIBC": OLDEST_GLIBC,
-              "MEGABYTES": str(sum(path.stat().st_size + BLOCK_BYTES // 2 for path in paths) // 10**6 + 1),
-              "PARTS": "\n".join(f"{part.stat().st_size} {part.relative_to(runtime)}" for part in parts),
-              "BUILD": name}
+    values = {
+        "ARCHITECTURE": platform.machine(),
+        "LOADER": LOADERS[platform.machine()],
+        "GLIBC": OLDEST_GLIBC,
+        "MEGABYTES": str(sum(path.stat().st_size + BLOCK_BYTES // 2 for path in paths) // 10**6 + 1),
+        "PARTS": "\n".join(f"{part.stat().st_size} {part.relative_to(runtime)}" for part in parts),
+        "BUILD": name,
+    }
     script = re.sub(r"@([A-Z]+)@", lambda found: values.get(found[1], found[0]), (FILES / "launcher.sh").read_text())
     script = script.replace("@OFFSET@", f"{len(script.encode()) + 64 - len('@CHECKSUM@'):<8}")
     top, _, rest = script.partition("@CHECKSUM@\n")

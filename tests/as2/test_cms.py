@@ -67,9 +67,15 @@ def test_attributes_are_verified_in_the_order_of_the_sender():
     assert verify(with_attributes(lambda found: found[::-1]), key_pair("a"))
 
 
-@pytest.mark.parametrize("change", [
-    lambda found: found[:2], lambda found: [*found, found[2][:-4] + b"else"],
-    lambda found: [found[0].replace(ber.DATA, ber.SIGNED), *found[1:]]], ids=["no digest", "two digests", "other type"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda found: found[:2],
+        lambda found: [*found, found[2][:-4] + b"else"],
+        lambda found: [found[0].replace(ber.DATA, ber.SIGNED), *found[1:]],
+    ],
+    ids=["no digest", "two digests", "other type"],
+)
 def test_a_signature_with_invalid_signed_attributes_is_refused(change):
     with pytest.raises(As2Error):
         verify(with_attributes(change), key_pair("a"))
@@ -143,7 +149,7 @@ def test_changed_ciphertext_is_refused(cipher, at, reason):
 @pytest.mark.parametrize("length", [0, 4, 11])
 def test_a_shortened_authentication_tag_is_refused(length):
     *fields, tag = fields_of(encrypted(CONTENT, key_pair("a"), "aes256-gcm"))
-    message = cms.streamed(ber.AUTH_ENVELOPED, *fields, ber.element(ber.OCTETS, tag[2:2 + length]))
+    message = cms.streamed(ber.AUTH_ENVELOPED, *fields, ber.element(ber.OCTETS, tag[2 : 2 + length]))
     with pytest.raises(As2Error, match="authentication tag"):
         decode(Decryptor([key_pair("a")]), message)
 
@@ -154,8 +160,11 @@ def test_gcm_may_have_its_tag_in_the_ciphertext(form):
     content_type, algorithm, ciphertext = children(content)
     oid, parameters = children(algorithm)
     nonce = children(parameters)[0]
-    parameters, tag = {"with length": (parameters, tag), "bare nonce": (nonce, tag),
-                       "default length": (ber.element(ber.SEQUENCE, nonce), tag[:-4])}[form]
+    parameters, tag = {
+        "with length": (parameters, tag),
+        "bare nonce": (nonce, tag),
+        "default length": (ber.element(ber.SEQUENCE, nonce), tag[:-4]),
+    }[form]
     head = (content_type, ber.element(ber.SEQUENCE, oid, parameters))
     string = cms.indefinite(ber.IMPLICIT_0, cms.fragments(ciphertext[4:] + tag[2:], 1002))
     message = cms.streamed(ber.ENVELOPED, *fields, cms.indefinite(ber.SEQUENCE, *head, string))
@@ -165,8 +174,12 @@ def test_gcm_may_have_its_tag_in_the_ciphertext(form):
 @pytest.mark.parametrize("step", [1, 3, 1004, 1 << 20])
 def test_fragments_may_be_nested_empty_and_of_any_size(step):
     definite = ber.element(ber.OCTETS | ber.CONSTRUCTED, cms.fragments(CONTENT[:2000], 1000))
-    message = opaque(definite, cms.fragments(CONTENT[2000:4500], 1000), b"\x04\x84\0\0\0\0",
-                     cms.indefinite(ber.OCTETS, cms.fragments(CONTENT[4500:], 1)))
+    message = opaque(
+        definite,
+        cms.fragments(CONTENT[2000:4500], 1000),
+        b"\x04\x84\0\0\0\0",
+        cms.indefinite(ber.OCTETS, cms.fragments(CONTENT[4500:], 1)),
+    )
     assert decode(OpaqueReader(), message, step) == CONTENT
 
 
@@ -180,16 +193,19 @@ def test_a_fragment_longer_than_its_enclosing_element_is_refused():
         decode(OpaqueReader(), opaque(ber.opening(0x24, rest=1500), cms.fragments(CONTENT, 1000)))
 
 
-@pytest.mark.parametrize("fragment", [
-    b"\x04\0", b"\x04\x01x", b"\x04\x82\0\0", b"\x24\0", b"\x24\x80\0\0", b"\x24\x80"])
+@pytest.mark.parametrize(
+    "fragment", [b"\x04\0", b"\x04\x01x", b"\x04\x82\0\0", b"\x24\0", b"\x24\x80\0\0", b"\x24\x80"]
+)
 def test_a_flood_of_fragments_is_refused(fragment):
     with pytest.raises(LimitExceeded):
         decode(OpaqueReader(), opaque(fragment * 5000))
 
 
-@pytest.mark.parametrize("field", [
-    b"\x30\x80" * 99, b"\x30\x80" + b"\x05\0" * 2000, b"\x04\x84\x7f\0\0\0", b"\x06\x7f"],
-    ids=["depth", "elements", "size", "identifier"])
+@pytest.mark.parametrize(
+    "field",
+    [b"\x30\x80" * 99, b"\x30\x80" + b"\x05\0" * 2000, b"\x04\x84\x7f\0\0\0", b"\x06\x7f"],
+    ids=["depth", "elements", "size", "identifier"],
+)
 def test_structures_are_bounded_before_they_are_decoded(field):
     with pytest.raises(LimitExceeded):
         decode(Decryptor([]), cms.streamed(ber.ENVELOPED, field))

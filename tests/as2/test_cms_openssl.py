@@ -53,10 +53,25 @@ def test_openssl_decrypts_our_envelopes(cms, cipher, oaep):
     assert (b"rsaesOaep" in cms("-cmsout -print", message)) == oaep
 
 
-@pytest.mark.parametrize("options", [
-    *(f"a -md {digest}" for digest in DIGESTS), "a -noattr", "a -keyid", "a -nocerts", "a -cades", "a -signer b",
-    "b -signer a", f"a {PSS}", f"a {PSS} -noattr", f"a {PSS} -md sha512 -keyopt rsa_mgf1_md:sha1", f"a {PSS} -md sha1",
-    "ec", "ec -noattr", "a -nodetach"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        *(f"a -md {digest}" for digest in DIGESTS),
+        "a -noattr",
+        "a -keyid",
+        "a -nocerts",
+        "a -cades",
+        "a -signer b",
+        "b -signer a",
+        f"a {PSS}",
+        f"a {PSS} -noattr",
+        f"a {PSS} -md sha512 -keyopt rsa_mgf1_md:sha1",
+        f"a {PSS} -md sha1",
+        "ec",
+        "ec -noattr",
+        "a -nodetach",
+    ],
+)
 def test_a_signature_of_openssl_is_valid_only_for_its_content(cms, options):
     certificate = key_pair(options.split()[0]).certificate
     signature = Signature(cms(f"-sign -signer {options}"))
@@ -69,19 +84,30 @@ def test_a_signature_of_openssl_is_valid_only_for_its_content(cms, options):
 @pytest.mark.parametrize("options", ["", "-stream", "-stream -keyid"])
 def test_an_opaque_signature_becomes_a_detached_one(cms, options):
     message, reader = cms(f"-sign -nodetach -signer a {options}"), OpaqueReader()
-    assert ber.content_kind(message[:ber.KIND_BYTES]) == "signed"
+    assert ber.content_kind(message[: ber.KIND_BYTES]) == "signed"
     assert decode(reader, message, 7) == CONTENT
     assert reader.digests == [reader.signature.verify(digests_of(CONTENT), [key_pair("a").certificate]).digest]
     assert cms(VERIFY.format("a"), reader.signature.der) == CONTENT
 
 
-@pytest.mark.parametrize("options", [
-    "-aes128", "-aes192 -keyid", "-aes256 -stream", "-aes256 -recip b -recip ec", f"-aes256 {OAEP}", "-des3 -stream",
-    f"-aes256 {OAEP} -keyopt rsa_oaep_md:sha512", f"-aes256 {OAEP} -keyopt rsa_oaep_md:sha256 -keyopt rsa_mgf1_md:sha1",
-    "-aes-128-gcm", "-aes-256-gcm -stream"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        "-aes128",
+        "-aes192 -keyid",
+        "-aes256 -stream",
+        "-aes256 -recip b -recip ec",
+        f"-aes256 {OAEP}",
+        "-des3 -stream",
+        f"-aes256 {OAEP} -keyopt rsa_oaep_md:sha512",
+        f"-aes256 {OAEP} -keyopt rsa_oaep_md:sha256 -keyopt rsa_mgf1_md:sha1",
+        "-aes-128-gcm",
+        "-aes-256-gcm -stream",
+    ],
+)
 def test_envelopes_of_openssl_are_decrypted(cms, options):
     message = cms(f"-encrypt -recip a {options}")
-    assert ber.content_kind(message[:ber.KIND_BYTES]) == "enveloped"
+    assert ber.content_kind(message[: ber.KIND_BYTES]) == "enveloped"
     for step in (7, 5000, len(message)):
         assert decode(Decryptor([key_pair("a")], allow_legacy=True), message, step) == CONTENT
 

@@ -17,8 +17,10 @@ MIC = mic_of(b"order")
 
 
 def report(disposition: str = "processed", mic: str = MIC, message_id: str = "1@example.com") -> bytes:
-    fields = (f"\r\noriginal-message-id: {message_id}\r\nReceived-content-MIC: {mic}\r\n"
-              f"Disposition: automatic-action/MDN-sent-automatically;\r\n {disposition}")
+    fields = (
+        f"\r\noriginal-message-id: {message_id}\r\nReceived-content-MIC: {mic}\r\n"
+        f"Disposition: automatic-action/MDN-sent-automatically;\r\n {disposition}"
+    )
     return multipart("report", b"\r\nSome\r\ntext", part(fields.encode(), "7bit", "message/disposition-notification"))
 
 
@@ -27,25 +29,34 @@ def judge(entity: bytes, **options: bool) -> Verdict:
     return judge_mdn(mdn, ADDRESS.message_id, MIC, [key_pair("receiver").certificate], **options)
 
 
-@pytest.mark.parametrize(("disposition", "mic", "outcome"), [
-    ("Processed", MIC.replace(", sha256", ",SHA-256"), Outcome.CONFIRMED),
-    ("processed/warning: duplicate-document", MIC, Outcome.CONFIRMED),
-    ("processed/Warning: duplicate-document", "", Outcome.DUPLICATE),
-    ("processed/warning: duplicate-document", mic_of(b"other"), Outcome.MISMATCH),
-    ("processed", "", Outcome.MISMATCH),
-    ("processed/error: duplicate-document", MIC, Outcome.REFUSED),
-    ("processed/warning, error: rejected", MIC, Outcome.REFUSED),
-    ("failed/failure=not; processed", MIC, Outcome.REFUSED),
-    ("deleted", MIC, Outcome.REFUSED)])
+@pytest.mark.parametrize(
+    ("disposition", "mic", "outcome"),
+    [
+        ("Processed", MIC.replace(", sha256", ",SHA-256"), Outcome.CONFIRMED),
+        ("processed/warning: duplicate-document", MIC, Outcome.CONFIRMED),
+        ("processed/Warning: duplicate-document", "", Outcome.DUPLICATE),
+        ("processed/warning: duplicate-document", mic_of(b"other"), Outcome.MISMATCH),
+        ("processed", "", Outcome.MISMATCH),
+        ("processed/error: duplicate-document", MIC, Outcome.REFUSED),
+        ("processed/warning, error: rejected", MIC, Outcome.REFUSED),
+        ("failed/failure=not; processed", MIC, Outcome.REFUSED),
+        ("deleted", MIC, Outcome.REFUSED),
+    ],
+)
 def test_the_outcome_depends_on_the_disposition_and_the_mic(disposition, mic, outcome) -> None:
     verdict = judge(signed(report(disposition, mic), "receiver"))
     assert (verdict.outcome, verdict.certificate) == (outcome, key_pair("receiver").certificate)
 
 
 def test_unsigned_forged_and_replayed_mdns_prove_nothing() -> None:
-    for entity in (report(), report("failed"), signed(report(), "sender"), signed(report(), "receiver", "sha1"),
-                   signed(report(message_id="2@example.com"), "receiver"),
-                   signed(report("failed"), "receiver").replace(b" failed", b" processed")):
+    for entity in (
+        report(),
+        report("failed"),
+        signed(report(), "sender"),
+        signed(report(), "receiver", "sha1"),
+        signed(report(message_id="2@example.com"), "receiver"),
+        signed(report("failed"), "receiver").replace(b" failed", b" processed"),
+    ):
         assert judge(entity).outcome is Outcome.UNTRUSTED
     assert "'failed' (Some text)" in judge(report("failed")).reason
 

@@ -28,8 +28,10 @@ from tests.support.as2.messages import (
 
 CONTENT = b"ISA*00~\nGS\r\n--signedX\r\n" + bytes(range(256))
 PART = part(CONTENT)
-REQUEST = b"Disposition-Notification-Options: signed-receipt-protocol=optional,pkcs7-signature;" \
-          b"signed-receipt-micalg=optional,unknown,SHA-512,sha1\r\n"
+REQUEST = (
+    b"Disposition-Notification-Options: signed-receipt-protocol=optional,pkcs7-signature;"
+    b"signed-receipt-micalg=optional,unknown,SHA-512,sha1\r\n"
+)
 
 
 @pytest.mark.parametrize("sign", [signed, opaque])
@@ -64,8 +66,10 @@ def test_the_mic_of_a_signed_message_has_the_digest_of_the_signature() -> None:
     assert read(REQUEST + signed(PART)).result.mic == mic_of(PART)
 
 
-@pytest.mark.parametrize(("size", "micalg", "digest"), [
-    (10, b"sha-256", "sha512"), (RETAINED_BYTES, b"", "sha512"), (RETAINED_BYTES, b"sha1", "sha256")])
+@pytest.mark.parametrize(
+    ("size", "micalg", "digest"),
+    [(10, b"sha-256", "sha512"), (RETAINED_BYTES, b"", "sha512"), (RETAINED_BYTES, b"sha1", "sha256")],
+)
 def test_micalg_may_be_wrong_or_missing(size, micalg, digest) -> None:
     message = signed(part(bytes(size)), digest=digest).replace(b"SHA-256", micalg)
     assert read(message, step=9999).result.signed.algorithm == digest
@@ -74,10 +78,13 @@ def test_micalg_may_be_wrong_or_missing(size, micalg, digest) -> None:
 def test_a_wrong_transfer_encoding_in_the_http_headers_is_ignored() -> None:
     header = b"Content-Transfer-Encoding: base64\r\n"
     head, blank, body = signed(PART).partition(b"\r\n\r\n")
-    for message in (header + encrypted(PART), encrypted(PART, "base64").replace(header, b""),
-                    header + head + blank + body.removeprefix(b"A preamble.\r\n"),
-                    header + head + blank + b"This is an S/MIME signed message\r\n" + body,
-                    header + head + blank + base64.encodebytes(body)):
+    for message in (
+        header + encrypted(PART),
+        encrypted(PART, "base64").replace(header, b""),
+        header + head + blank + body.removeprefix(b"A preamble.\r\n"),
+        header + head + blank + b"This is an S/MIME signed message\r\n" + body,
+        header + head + blank + base64.encodebytes(body),
+    ):
         assert read(message).payload == CONTENT
 
 
@@ -97,8 +104,10 @@ def test_line_ends_of_binary_content_must_be_those_that_were_signed(entity) -> N
         read(signed(entity).replace(b"<a\r\n", b"<a\n"))
 
 
-@pytest.mark.parametrize(("entity", "line"), [
-    (part(b"abc", "base64"), b"order.edi"), (part(b"", "quoted-printable") + b"<a=\r\nb\r\nc", b"<a=")])
+@pytest.mark.parametrize(
+    ("entity", "line"),
+    [(part(b"abc", "base64"), b"order.edi"), (part(b"", "quoted-printable") + b"<a=\r\nb\r\nc", b"<a=")],
+)
 def test_a_changed_line_end_cannot_hide_the_next_line(entity, line) -> None:
     with pytest.raises(As2Error, match="does not match"):
         read(signed(entity).replace(line + b"\r\n", line + b"\r"))
@@ -119,8 +128,9 @@ def test_a_single_attachment_is_unwrapped() -> None:
     assert read(encrypted(related)).result.mic == mic_of(related, "sha1")
 
 
-@pytest.mark.parametrize("protect", [
-    bytes, signed, encrypted, compressed, lambda data: encrypted(signed(data, digest="sha1"))])
+@pytest.mark.parametrize(
+    "protect", [bytes, signed, encrypted, compressed, lambda data: encrypted(signed(data, digest="sha1"))]
+)
 def test_required_protections_are_enforced(protect) -> None:
     with pytest.raises(As2Error) as raised:
         read(protect(PART), Policy(1000))
@@ -170,4 +180,4 @@ def test_a_wrong_key_is_reported_instead_of_the_random_plaintext() -> None:
     envelope = cms.encrypted(part(bytes(50_000)), cms.key_pair("receiver"))
     start = envelope.index(b"\x04\x82\x01\x00") + 4
     with pytest.raises(As2Error, match="cannot decrypt"):
-        read(part(envelope[:start] + b"\xff" * 8 + envelope[start + 8:], content_type="application/pkcs7-mime"))
+        read(part(envelope[:start] + b"\xff" * 8 + envelope[start + 8 :], content_type="application/pkcs7-mime"))

@@ -6,24 +6,33 @@ from raftmft.assets.linker import link
 
 
 def test_each_module_appears_once_and_after_its_imports():
-    script = link({"main.js": b'import {\n  a as b,\n} from "./x/all.js";\nimport * as one from "./one.js";\nsecond();',
-                   "x/all.js": b'export * from "../one.js";',
-                   "one.js": b"export const [a, c] = first();",
-                   "unused.js": b"never();"}, "main.js")
+    script = link(
+        {
+            "main.js": b'import {\n  a as b,\n} from "./x/all.js";\nimport * as one from "./one.js";\nsecond();',
+            "x/all.js": b'export * from "../one.js";',
+            "one.js": b"export const [a, c] = first();",
+            "unused.js": b"never();",
+        },
+        "main.js",
+    )
     assert script.count("first()") == 1 and script.index("first()") < script.index("second()")
     assert 'const b = $modules["x/all.js"].a;' in script and "never" not in script
 
 
-@pytest.mark.parametrize("source, message", [
-    ('import { a } from "./none.js";', "main.js imports none.js, which is missing"),
-    ('import { b } from "./one.js";', "main.js imports b, which one.js does not export"),
-    ('export { b } from "./one.js";', "which one.js does not export"),
-    ('import * as all from "./main.js";', "cycle"),
-    ("export let a = 1;", "unsupported"),
-    ("export default 1;", "unsupported"),
-    ("export const { a: b } = c;", "unsupported"),
-    ('import a from "./one.js";', "unsupported"),
-    ('const load = () => import("./one.js");', "unsupported")])
+@pytest.mark.parametrize(
+    "source, message",
+    [
+        ('import { a } from "./none.js";', "main.js imports none.js, which is missing"),
+        ('import { b } from "./one.js";', "main.js imports b, which one.js does not export"),
+        ('export { b } from "./one.js";', "which one.js does not export"),
+        ('import * as all from "./main.js";', "cycle"),
+        ("export let a = 1;", "unsupported"),
+        ("export default 1;", "unsupported"),
+        ("export const { a: b } = c;", "unsupported"),
+        ('import a from "./one.js";', "unsupported"),
+        ('const load = () => import("./one.js");', "unsupported"),
+    ],
+)
 def test_a_module_that_cannot_be_linked_is_refused(source, message):
     with pytest.raises(ValueError, match=message):
         link({"main.js": source.encode(), "one.js": b"export const a = 1;"}, "main.js")

@@ -17,8 +17,10 @@ def test_the_policy_of_the_page_differs_from_that_of_the_port_only_by_one_hash()
     assert re.subn(r" 'sha256-[^']+'", "", policy) == (DEFAULT_HEADERS["content-security-policy"], 1)
 
 
-@pytest.mark.parametrize("accepted, is_compressed", [
-    ("gzip, deflate", True), ("br, GZIP; q=0.5", True), ("", False), ("gzip;q=0", False), ("gzip;q=0.0, br", False)])
+@pytest.mark.parametrize(
+    "accepted, is_compressed",
+    [("gzip, deflate", True), ("br, GZIP; q=0.5", True), ("", False), ("gzip;q=0", False), ("gzip;q=0.0, br", False)],
+)
 def test_the_bundle_is_compressed_for_clients_that_accept_it(accepted, is_compressed):
     bundle = static_files().static[BUNDLE]
     _, body, headers = bundle.reply({"accept-encoding": accepted})

@@ -31,8 +31,18 @@ def ids(words: tuple[str, ...]) -> str:
 
 def test_command_discovery_finds_all_command_groups_and_nested_commands() -> None:
     assert len(LEAVES) > 20 and {words[0] for words in LEAVES} == set(COMMANDS)
-    for line in ("member list", "user key remove", "sessions kill", "config set", "file show", "audit tail",
-                 "audit export", "audit verify", "admin-token revoke", "version"):
+    for line in (
+        "member list",
+        "user key remove",
+        "sessions kill",
+        "config set",
+        "file show",
+        "audit tail",
+        "audit export",
+        "audit verify",
+        "admin-token revoke",
+        "version",
+    ):
         assert tuple(line.split()) in LEAVES, line
 
 
@@ -59,8 +69,7 @@ def test_examples_use_options_that_exist(words: tuple[str, ...]) -> None:
     assert set(re.findall(r"(?<!\w)--?[a-z][\w-]*", own)) <= known
 
 
-@pytest.mark.parametrize("words", [w for w in LEAVES if not {w[0], " ".join(w)} & (FOREGROUND | TEXT_ONLY)],
-                         ids=ids)
+@pytest.mark.parametrize("words", [w for w in LEAVES if not {w[0], " ".join(w)} & (FOREGROUND | TEXT_ONLY)], ids=ids)
 def test_every_command_with_output_offers_json(words: tuple[str, ...]) -> None:
     (output,) = [param for param in LEAVES[words].params if param.name == "output"]
     assert set(output.opts) == {"-o", "--output"}
@@ -82,10 +91,17 @@ def test_bash_completes_commands_subcommands_and_options(tmp_path: Path) -> None
 
     def complete(*words: str) -> set[str]:
         listed = " ".join(f"'{word}'" for word in ("raftmft", *words))
-        asked = (f'{script}\nCOMP_WORDS=({listed}); COMP_CWORD={len(words)}; _raftmft_completion raftmft; '
-                 'printf "%s\\n" "${COMPREPLY[@]}"')
-        done = subprocess.run(["bash", "-c", asked], capture_output=True, text=True, timeout=120,
-                              env={**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"})
+        asked = (
+            f"{script}\nCOMP_WORDS=({listed}); COMP_CWORD={len(words)}; _raftmft_completion raftmft; "
+            'printf "%s\\n" "${COMPREPLY[@]}"'
+        )
+        done = subprocess.run(
+            ["bash", "-c", asked],
+            capture_output=True,
+            text=True,
+            timeout=120,
+            env={**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"},
+        )
         assert done.returncode == 0, done.stderr
         return set(done.stdout.split())
 
@@ -124,9 +140,17 @@ def wrong_values(command: click.Command) -> Iterator[tuple[str, ...]]:
 
 
 def _fitting(param: click.Parameter) -> str:
-    return str(param.type.choices[0]) if isinstance(param.type, click.Choice) else (
-        "1" if isinstance(param.type, click.types.IntParamType) else __file__ if isinstance(param.type, click.File)
-        else "x")
+    return (
+        str(param.type.choices[0])
+        if isinstance(param.type, click.Choice)
+        else (
+            "1"
+            if isinstance(param.type, click.types.IntParamType)
+            else __file__
+            if isinstance(param.type, click.File)
+            else "x"
+        )
+    )
 
 
 def _unfitting(param: click.Parameter) -> list[str]:
@@ -148,8 +172,11 @@ def wrong_calls() -> list[tuple[str, ...]]:
     calls = [(*words, *wrong) for words, command in LEAVES.items() for wrong in wrong_values(command)]
     calls += [(*words, "--no-such-option") for words in ALL if words]
     calls += [(*words, "nonsense") for words, command in ALL.items() if isinstance(command, click.Group)]
-    calls += [words for words, command in LEAVES.items()
-              if any(isinstance(param, click.Argument) and param.required for param in command.params)]
+    calls += [
+        words
+        for words, command in LEAVES.items()
+        if any(isinstance(param, click.Argument) and param.required for param in command.params)
+    ]
     return calls
 
 
@@ -194,10 +221,14 @@ def test_commands_report_a_missing_or_wrong_data_directory_in_one_line(called: C
         if "admin" not in names or "data_dir" not in names:
             continue
         arguments = [_fitting(p) for p in command.params if isinstance(p, click.Argument)]
-        required = [word for p in command.params if isinstance(p, click.Option) and p.required
-                    for word in (p.opts[0], _fitting(p))]
+        required = [
+            word
+            for p in command.params
+            if isinstance(p, click.Option) and p.required
+            for word in (p.opts[0], _fitting(p))
+        ]
         if words in (("user", "key", "add"), ("user-ca", "add")):
-            arguments = ["x", __file__][-len(arguments):]
+            arguments = ["x", __file__][-len(arguments) :]
         if words == ("as2", "partner", "certificate", "add"):
             required = ["--certificate-file", __file__]
         if words == ("backup", "target", "add"):
@@ -214,8 +245,11 @@ def test_commands_report_a_missing_or_wrong_data_directory_in_one_line(called: C
 
 
 def test_an_argument_with_invalid_utf8_gets_a_one_line_error(called: Called) -> None:
-    for words in (("sessions", "list", "--user", "\udcff"), ("user", "show", "\udcff"),
-                  ("config", "set", "x", "\udcff")):
+    for words in (
+        ("sessions", "list", "--user", "\udcff"),
+        ("user", "show", "\udcff"),
+        ("config", "set", "x", "\udcff"),
+    ):
         done = called(*words, "--data-dir", "/nowhere")
         assert done.returncode in (2, 5), done
         one_line(done)
@@ -241,8 +275,11 @@ def test_a_command_runs_with_a_closed_standard_output(called, monkeypatch):
 def test_command_line_options_override_environment_variables(called: Called, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMFT_DATA_DIR", "/from/environment")
     monkeypatch.setenv("RAFTMFT_ADMIN", "http://127.0.0.1:2")
-    for words, where in (((), "/from/environment"), (("--admin", "http://127.0.0.1:1"), "127.0.0.1:1"),
-                         (("--data-dir", "/typed"), "/typed")):
+    for words, where in (
+        ((), "/from/environment"),
+        (("--admin", "http://127.0.0.1:1"), "127.0.0.1:1"),
+        (("--data-dir", "/typed"), "/typed"),
+    ):
         done = called("user", "list", *words)
         assert done.returncode == 5 and where in one_line(done)
     done = called("user", "list", "--data-dir", "/typed", "--admin", "http://127.0.0.1:1")
@@ -266,8 +303,9 @@ def test_summaries_are_the_first_line_of_the_help_and_are_not_cut_off(called: Ca
 
 
 @pytest.mark.parametrize("words", [("--help",), ("help",), ("users",)], ids=ids)
-def test_listing_and_suggesting_import_no_command(words: tuple[str, ...], called: Called,
-                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_and_suggesting_import_no_command(
+    words: tuple[str, ...], called: Called, monkeypatch: pytest.MonkeyPatch
+) -> None:
     modules = {module for module, _, _ in COMMANDS.values()} - {"raftmft.cli.help"}
     for module in modules:
         monkeypatch.setitem(sys.modules, module, None)  # importing it raises ImportError
@@ -286,13 +324,31 @@ def test_help_for_a_subcommand_of_a_plain_command_is_a_usage_error(called: Calle
     assert done.returncode == 2 and "raftmft status has no subcommands" in one_line(done)
 
 
-@pytest.mark.parametrize(("typed", "meant"), [
-    ("users", "user"), ("session", "sessions"), ("stauts", "status"), ("USER", "user"), ("dir", "directory"),
-    ("info", "status"), ("user create", "user add"), ("user new", "user add"), ("user rm", "user remove"),
-    ("user ls", "user list"), ("user edit", "user set"), ("user get", "user show"), ("user lsit", "user list"),
-    ("token add", "token create"), ("config show", "config get"), ("event delete", "event drop"),
-    ("user-ca delete", "user-ca remove"), ("user key delete", "user key remove"),
-    ("admin oidc update", "admin oidc set"), ("audit syslog info", "audit syslog show")])
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("users", "user"),
+        ("session", "sessions"),
+        ("stauts", "status"),
+        ("USER", "user"),
+        ("dir", "directory"),
+        ("info", "status"),
+        ("user create", "user add"),
+        ("user new", "user add"),
+        ("user rm", "user remove"),
+        ("user ls", "user list"),
+        ("user edit", "user set"),
+        ("user get", "user show"),
+        ("user lsit", "user list"),
+        ("token add", "token create"),
+        ("config show", "config get"),
+        ("event delete", "event drop"),
+        ("user-ca delete", "user-ca remove"),
+        ("user key delete", "user key remove"),
+        ("admin oidc update", "admin oidc set"),
+        ("audit syslog info", "audit syslog show"),
+    ],
+)
 def test_an_unknown_command_gets_the_nearest_one(typed: str, meant: str, called: Called) -> None:
     for done in (called(*typed.split()), called("help", *typed.split())):
         assert done.returncode == 2 and f"Did you mean 'raftmft {meant}'?" in one_line(done)

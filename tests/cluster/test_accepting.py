@@ -14,8 +14,20 @@ from raftmft.cluster import accepting
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
 
-TOLD_FROM_THE_NETWORK = ("ENETDOWN", "EPROTO", "ENOPROTOOPT", "EHOSTDOWN", "ENONET", "EHOSTUNREACH", "EOPNOTSUPP",
-                         "ENETUNREACH", "ECONNABORTED", "ECONNRESET", "ETIMEDOUT", "EPERM")
+TOLD_FROM_THE_NETWORK = (
+    "ENETDOWN",
+    "EPROTO",
+    "ENOPROTOOPT",
+    "EHOSTDOWN",
+    "ENONET",
+    "EHOSTUNREACH",
+    "EOPNOTSUPP",
+    "ENETUNREACH",
+    "ECONNABORTED",
+    "ECONNRESET",
+    "ETIMEDOUT",
+    "EPERM",
+)
 EXHAUSTED = ("EMFILE", "ENFILE", "ENOBUFS", "ENOMEM")
 
 

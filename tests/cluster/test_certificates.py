@@ -81,9 +81,14 @@ def test_unsealing_needs_the_same_key_and_name_and_intact_data(plaintext, name):
     sealed = seal(KEY, name, plaintext)
     assert unseal(KEY, name, sealed) == plaintext
     assert sealed != seal(KEY, name, plaintext)
-    for key, other, data in ((b"o" * 32, name, sealed), (KEY, name + "x", sealed), (KEY, name, sealed[:-1]),
-                             (KEY, name, b""), (KEY, name, b"\x02" + sealed[1:]),
-                             (KEY, name, sealed[:-1] + bytes([sealed[-1] ^ 1]))):
+    for key, other, data in (
+        (b"o" * 32, name, sealed),
+        (KEY, name + "x", sealed),
+        (KEY, name, sealed[:-1]),
+        (KEY, name, b""),
+        (KEY, name, b"\x02" + sealed[1:]),
+        (KEY, name, sealed[:-1] + bytes([sealed[-1] ^ 1])),
+    ):
         with pytest.raises(SealBroken):
             unseal(key, other, data)
 

@@ -227,9 +227,17 @@ async def test_damaged_bytes_are_refused_by_every_member(tmp_path):
         assert all("hash" in told[m] for m in ("n2", "n3")) and not n2.storage.chunks and not n3.storage.chunks
 
 
-@pytest.mark.parametrize("lies", [
-    [peer.Passed(0, "n4")], [peer.Passed(0, "n2")], [peer.Passed(0, "n3"), peer.Passed(0, "n3")],
-    [peer.Ack(0), peer.Ack(0)], [peer.Passed(1, "n3")], [peer.Found(0)]])
+@pytest.mark.parametrize(
+    "lies",
+    [
+        [peer.Passed(0, "n4")],
+        [peer.Passed(0, "n2")],
+        [peer.Passed(0, "n3"), peer.Passed(0, "n3")],
+        [peer.Ack(0), peer.Ack(0)],
+        [peer.Passed(1, "n3")],
+        [peer.Found(0)],
+    ],
+)
 async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, _ = cluster.nodes.values()

@@ -74,8 +74,9 @@ def test_answers_come_in_any_order_and_a_withdrawn_request_is_not_sent(tmp_path:
     async def scenario(a: Member, b: Member) -> None:
         arrived, steps = {}, []
         b.handle("put", lambda request: arrived.update({request.args + 0: request}))
-        first, withdrawn, last, malformed = (a.request("b", "put", args, on_progress=steps.append)
-                                             for args in (1, 2, 3, "text"))
+        first, withdrawn, last, malformed = (
+            a.request("b", "put", args, on_progress=steps.append) for args in (1, 2, 3, "text")
+        )
         withdrawn.cancel()
         with pytest.raises(RequestRefused, match="malformed"):
             await malformed
@@ -129,7 +130,8 @@ def test_both_sides_must_be_listed_members(tmp_path: Path, side: int, fault: str
 @pytest.mark.parametrize("side", [0, 1], ids=["client", "server"])
 @pytest.mark.parametrize("lost", ["directory", "peers"])
 def test_a_connection_ends_with_its_certificate_or_link_and_reopens_after_a_renewal(
-        tmp_path: Path, side: int, lost: str) -> None:
+    tmp_path: Path, side: int, lost: str
+) -> None:
     async def scenario(a: Member, b: Member) -> None:
         await connect(a, b, is_direct=True)
         judge, other = (a, b) if side == 0 else (b, a)

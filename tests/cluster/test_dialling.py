@@ -28,9 +28,18 @@ def test_a_member_that_lacks_a_majority_for_a_while_dials_all_others() -> None:
     assert wanted(turns, 13.0 + 2 * ALONE_S) == "bcde"
 
 
-@pytest.mark.parametrize(("known", "linked", "is_alone"), [
-    ("a", "", False), ("ab", "", True), ("ab", "b", False), ("abc", "b", False), ("abcd", "b", True),
-    ("abcd", "bc", False), ("abc", "xyz", True)])
+@pytest.mark.parametrize(
+    ("known", "linked", "is_alone"),
+    [
+        ("a", "", False),
+        ("ab", "", True),
+        ("ab", "b", False),
+        ("abc", "b", False),
+        ("abcd", "b", True),
+        ("abcd", "bc", False),
+        ("abc", "xyz", True),
+    ],
+)
 def test_isolation_is_judged_by_a_majority_of_the_known_members(known: str, linked: str, is_alone: bool) -> None:
     turns = DialSchedule("a")
     wanted(turns, 0, linked, known)

@@ -34,8 +34,15 @@ class Cluster:
 
     async def start(self, name: str, *, key: bytes = KEY, host: str = "127.0.0.1") -> Gossip:
         port = self.addresses.get(name, ("", 0))[1]
-        node = Gossip(name, ("127.0.0.1", port), key, lambda: self.addresses, timing=FAST, tick_s=0.01,
-                      resolve_failed_every_s=0.02)
+        node = Gossip(
+            name,
+            ("127.0.0.1", port),
+            key,
+            lambda: self.addresses,
+            timing=FAST,
+            tick_s=0.01,
+            resolve_failed_every_s=0.02,
+        )
 
         async def run(task_status=trio.TASK_STATUS_IGNORED):
             with trio.CancelScope() as self._scopes[name]:
@@ -72,8 +79,10 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def all_alive(cluster: Cluster) -> bool:
-    return all(set(cluster.states(name).values()) == {"alive"} and len(cluster.states(name)) == len(cluster.addresses)
-               for name in cluster.nodes)
+    return all(
+        set(cluster.states(name).values()) == {"alive"} and len(cluster.states(name)) == len(cluster.addresses)
+        for name in cluster.nodes
+    )
 
 
 async def test_members_find_each_other_die_and_come_back():
@@ -97,8 +106,13 @@ async def test_load_reports_propagate_and_subscribers_are_notified_until_they_un
         for n, name in enumerate("abc"):
             cluster.nodes[name].set_load(Load(sessions=n + 1, has_quorum=True))
         assert told == [("b", "load")], "of this member's own load at once"
-        await until(lambda: all(view.load is not None and view.load.sessions == "abc".index(member) + 1
-                                for node in cluster.nodes.values() for member, view in node.view().items()))
+        await until(
+            lambda: all(
+                view.load is not None and view.load.sessions == "abc".index(member) + 1
+                for node in cluster.nodes.values()
+                for member, view in node.view().items()
+            )
+        )
         assert {("a", "load"), ("b", "load"), ("c", "load")} <= set(told)
         end()
         end()
@@ -141,6 +155,7 @@ async def test_replayed_datagrams_do_not_revive_a_dead_member(monkeypatch):
         to_a = [data for data, address in captured if address == cluster.addresses["a"]]
         monkeypatch.undo()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as attacker:
+
             def replay() -> None:
                 for data in to_a[-50:]:
                     attacker.sendto(data, cluster.addresses["a"])
@@ -169,8 +184,10 @@ async def test_datagrams_that_cannot_be_sent_are_lost_and_counted(monkeypatch, n
     async with cluster_of("a", "b") as cluster:
         await until(lambda: all_alive(cluster))
         with monkeypatch.context() as patch:
+
             def fail(self, data, address):
                 raise OSError(number, "no")
+
             patch.setattr(socket.socket, "sendto", fail)
             await until(lambda: cluster.nodes["a"].lost[errno.errorcode[number]] > 3)
         await until(lambda: all_alive(cluster))
@@ -192,8 +209,10 @@ async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
     async with cluster_of("a", "b") as cluster:
         await until(lambda: all_alive(cluster))
         with monkeypatch.context() as patch:
+
             def fail(self, *sizes):
                 raise OSError(errno.ECONNREFUSED, "refused")
+
             patch.setattr(socket.socket, "recvmsg", fail)
             await until(lambda: cluster.nodes["a"].lost["ECONNREFUSED"] > 1)
         await until(lambda: all_alive(cluster))

@@ -75,8 +75,9 @@ class Member:
         async def nobody(_: object) -> None:
             raise AssertionError("nobody relays")
 
-        listener = PeerListener(self.me, lambda: self.directory, on_control=self.serve, on_bulk=self.serve,
-                                on_relay=nobody)
+        listener = PeerListener(
+            self.me, lambda: self.directory, on_control=self.serve, on_bulk=self.serve, on_relay=nobody
+        )
         port = open_port("127.0.0.1", 0)
         async with trio.open_nursery() as nursery:
             await nursery.start(listener.serve, port)
@@ -112,7 +113,8 @@ def pair(tmp_path: Path) -> dict[str, Member]:
 @BOTH_WAYS
 @pytest.mark.parametrize("times", [1, 2, peer.MAX_ENDORSEMENTS])
 async def test_a_peer_accepts_and_lists_a_renewed_certificate_that_it_had_missed(
-        pair: dict[str, Member], dialler: str, times: int) -> None:
+    pair: dict[str, Member], dialler: str, times: int
+) -> None:
     old, new = pair["old"], pair["new"]
     new.renew(times)
     answerer = new if dialler == "old" else old
@@ -134,7 +136,8 @@ async def test_members_link_after_both_have_renewed_their_certificates(pair: dic
 @BOTH_WAYS
 @pytest.mark.parametrize("how", ["revoked", "too often", "no chain", "another's chain", "never listed"])
 async def test_a_member_that_no_peer_accepts_is_notified(
-        pair: dict[str, Member], tmp_path: Path, dialler: str, how: str) -> None:
+    pair: dict[str, Member], tmp_path: Path, dialler: str, how: str
+) -> None:
     old, new = pair["old"], pair["new"]
     first = new.issued
     new.renew(peer.MAX_ENDORSEMENTS + 1 if how == "too often" else 1)
@@ -149,8 +152,11 @@ async def test_a_member_that_no_peer_accepts_is_notified(
         new.me = replace(new.me, chain=third.me.chain, full_chain=third.me.chain)
     elif how == "never listed":
         del old.directory[first.fingerprint]
-    reason = ("refused the link: your certificate is not listed" if dialler == "new" else
-              "its certificate is not listed: .*(endorses|retired|forged).*was reverted.*join --replace")
+    reason = (
+        "refused the link: your certificate is not listed"
+        if dialler == "new"
+        else "its certificate is not listed: .*(endorses|retired|forged).*was reverted.*join --replace"
+    )
     with pytest.raises(PeerRefused, match=reason):
         await link(pair[dialler], new if dialler == "old" else old)
     assert new.issued.fingerprint not in old.directory and not old.welcomed and not new.welcomed
@@ -186,7 +192,7 @@ async def test_a_peer_that_requests_the_chain_twice_is_disconnected(pair: dict[s
         got, reader, view = list[object](), FrameReader(), memoryview(bytearray(4096))
         with trio.fail_after(GUARD_S):
             while not got:
-                got = reader.feed(view[:await stream.receive_into(view)])
+                got = reader.feed(view[: await stream.receive_into(view)])
             assert peer.decode_welcome(got[0]).chain == new.me.chain()
             await stream.send_all(asked)
             try:

@@ -1,5 +1,4 @@
-"""Both sides of a join over real TLS: the member is verified before it gets the secret, and lost requests are retried.
-"""
+"""Both sides of a join over real TLS: the member is verified before it gets the secret, and lost requests are retried."""
 
 from __future__ import annotations
 
@@ -59,15 +58,26 @@ async def door(tmp_path, outcomes, asked) -> AsyncIterator[JoinToken]:
             return outcome
 
         node = cluster.nodes["n1"]
-        listener = PeerListener(node.me, lambda: {}, on_control=node.links.serve, on_bulk=node.server.serve,
-                                on_relay=node.take_relay,
-                                join_server=JoinServer(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY))
+        listener = PeerListener(
+            node.me,
+            lambda: {},
+            on_control=node.links.serve,
+            on_bulk=node.server.serve,
+            on_relay=node.take_relay,
+            join_server=JoinServer(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY),
+        )
         listening = open_port("127.0.0.1", 0)
         address = f"127.0.0.1:{listening.getsockname()[1]}"
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listener.serve, listening)
-            yield JoinToken(CLUSTER, certificates.fingerprint_of_pem(cluster.authority.certificate), SECRET, 0,
-                            (address,), joining.proof_key(KEY, hash_of(SECRET)))
+            yield JoinToken(
+                CLUSTER,
+                certificates.fingerprint_of_pem(cluster.authority.certificate),
+                SECRET,
+                0,
+                (address,),
+                joining.proof_key(KEY, hash_of(SECRET)),
+            )
             nursery.cancel_scope.cancel()
 
 
@@ -83,9 +93,17 @@ async def test_a_host_with_a_valid_token_is_admitted(tmp_path):
 async def test_the_secret_is_not_sent_to_another_cluster(tmp_path, change):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
-        other = JoinToken(**{"cluster_id": token.cluster_id, "ca_fingerprint": token.ca_fingerprint,
-                             "secret": token.secret, "expires_ms": 0, "addresses": token.addresses,
-                             "proof_key": token.proof_key, **change})
+        other = JoinToken(
+            **{
+                "cluster_id": token.cluster_id,
+                "ca_fingerprint": token.ca_fingerprint,
+                "secret": token.secret,
+                "expires_ms": 0,
+                "addresses": token.addresses,
+                "proof_key": token.proof_key,
+                **change,
+            }
+        )
         with pytest.raises(ConfigError, match="a different cluster"):
             await ask_to_join(other, request)
     assert asked == []
@@ -116,10 +134,12 @@ async def test_an_impostor_that_presents_the_genuine_ca_is_refused(tmp_path):
         listening = open_port("127.0.0.1", 0)
         false_door = JoinServer(CLUSTER, impostor, {}, lambda: KEY)
         async with trio.open_nursery() as nursery:
+
             @nursery.start_soon
             async def serve():
                 await trio.lowlevel.wait_readable(listening)
                 stream, _ = await false_door.listen(listening.accept()[0])
+
             with pytest.raises(ConfigError, match="a different cluster"):
                 await ask_to_join(token, request, f"127.0.0.1:{listening.getsockname()[1]}")
             nursery.cancel_scope.cancel()
@@ -144,8 +164,10 @@ async def test_a_join_is_retried_with_the_same_key_after_no_quorum_or_an_unknown
 
 
 @pytest.mark.timed
-@pytest.mark.parametrize(("outcome", "error", "limit"), [
-    (NoQuorum("no quorum"), NoQuorum, "no_quorum_limit_s"), (OutcomeUnknown("x"), OutcomeUnknown, "unknown_limit_s")])
+@pytest.mark.parametrize(
+    ("outcome", "error", "limit"),
+    [(NoQuorum("no quorum"), NoQuorum, "no_quorum_limit_s"), (OutcomeUnknown("x"), OutcomeUnknown, "unknown_limit_s")],
+)
 async def test_join_retries_end_at_their_time_limit(tmp_path, outcome, error, limit):
     asked = []
     limits = {"no_quorum_limit_s": NEVER_S, "unknown_limit_s": NEVER_S, limit: 0.5}
@@ -173,8 +195,15 @@ async def test_a_refusal_is_not_retried_and_a_closed_port_is_reported_as_unreach
         await ask_to_join(token, request)
 
 
-@pytest.mark.parametrize("data", [b"\x8aRMFTJ9\n" + b"x" * 100, b"\x8a", joining.MAGIC + b"GET / HTTP/1.1\r\n\r\n",
-                                  joining.MAGIC + b"\x16\x03\x01\x01\xf0" + b"\xff" * 500])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"\x8aRMFTJ9\n" + b"x" * 100,
+        b"\x8a",
+        joining.MAGIC + b"GET / HTTP/1.1\r\n\r\n",
+        joining.MAGIC + b"\x16\x03\x01\x01\xf0" + b"\xff" * 500,
+    ],
+)
 async def test_unknown_clients_of_the_join_listener_are_disconnected(tmp_path, data):
     async with door(tmp_path, [ADMITTED], []) as token:
         host, port = token.addresses[0].split(":")

@@ -35,9 +35,15 @@ def test_the_file_is_private_and_keys_reveal_nothing_when_printed(path: Path) ->
         KeyRing.load(path)
 
 
-@pytest.mark.parametrize("data, words", [
-    (b"k" * 32, "not a cluster key file"), (b"", "not a"), (b"RMFTKEYS" + struct.pack(">II", 9, 0), "format 9"),
-    (b"RMFTKEYS" + struct.pack(">II", 1, 0) + b"x", "damaged")])
+@pytest.mark.parametrize(
+    "data, words",
+    [
+        (b"k" * 32, "not a cluster key file"),
+        (b"", "not a"),
+        (b"RMFTKEYS" + struct.pack(">II", 9, 0), "format 9"),
+        (b"RMFTKEYS" + struct.pack(">II", 1, 0) + b"x", "damaged"),
+    ],
+)
 def test_an_invalid_key_file_is_refused_with_its_path(path: Path, data: bytes, words: str) -> None:
     path.write_bytes(data)
     with pytest.raises(CorruptFile, match=words) as refusal:
@@ -48,7 +54,7 @@ def test_an_invalid_key_file_is_refused_with_its_path(path: Path, data: bytes, w
 def test_every_flipped_bit_is_found(path: Path) -> None:
     whole = path.read_bytes()
     for at in range(len(whole)):
-        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1:])
+        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
         with pytest.raises(CorruptFile):
             KeyRing.load(path)
 
@@ -94,8 +100,12 @@ def test_a_member_that_missed_the_offer_has_no_key_until_it_fetches_it(path: Pat
 
 def test_invalid_key_offers_are_refused_and_stored_offers_are_bounded(path: Path) -> None:
     ring = KeyRing.load(path)
-    for name, base, key in ((FIRST, FIRST, K2), (name_of(K2), "other", K2), (name_of(K3), FIRST, K2),
-                            (name_of(b"x"), FIRST, b"x")):
+    for name, base, key in (
+        (FIRST, FIRST, K2),
+        (name_of(K2), "other", K2),
+        (name_of(K3), FIRST, K2),
+        (name_of(b"x"), FIRST, b"x"),
+    ):
         with pytest.raises(ValueError):
             ring.offer(name, base, key)
     many = [bytes([n]) * 32 for n in range(100, 100 + 2 * MAX_KEYS)]

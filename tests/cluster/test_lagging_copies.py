@@ -27,8 +27,9 @@ NEAR, DISTANT, SLOW = Line(0.0005, 1e9), Line(0.1, 1e9, "far"), Line(0.0005, 1.2
 
 
 def mapped(**lines: Line) -> LineMap:
-    return map_lines(*({name: getattr(line, key) for name, line in lines.items()}
-                       for key in ("zone", "round_trip_s", "bytes_per_s")))
+    return map_lines(
+        *({name: getattr(line, key) for name, line in lines.items()} for key in ("zone", "round_trip_s", "bytes_per_s"))
+    )
 
 
 class Network:
@@ -40,8 +41,9 @@ class Network:
         self._queues: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
         meter = LineMeter()
         meter.map = mapped(**lines)
-        self.replicator = Replicator("a", self._chain, self.alive.__contains__, self.alive.__contains__,
-                                     lambda _: list(lines), lines=meter)
+        self.replicator = Replicator(
+            "a", self._chain, self.alive.__contains__, self.alive.__contains__, lambda _: list(lines), lines=meter
+        )
 
     async def _chain(self, members, chunk_id, data, on_result) -> None:
         self.routes["".join(members)] += 1
@@ -147,10 +149,19 @@ def test_a_link_counts_as_slow_only_if_another_was_measured_to_be_much_faster():
     assert (SLOW.window_bytes, DISTANT.window_bytes) == (32 << 10, 0)
 
 
-@pytest.mark.parametrize(("samples", "took_s", "known", "rate"), [
-    ([1e9], 0, math.inf, 1e9), ([1e5], 3, math.inf, None), ([5e6] * 4, 0.2, math.inf, None),
-    ([1e5, 1e8, 1e9], 3, math.inf, 1e8), ([1e6, 1e9, 1e6], 3, math.inf, 1e6),
-    ([5e5], 1, 1e6, 1e6), ([1e9], 0, 1e6, None), ([1e9] * 3, 0, 1e6, 1e9)])
+@pytest.mark.parametrize(
+    ("samples", "took_s", "known", "rate"),
+    [
+        ([1e9], 0, math.inf, 1e9),
+        ([1e5], 3, math.inf, None),
+        ([5e6] * 4, 0.2, math.inf, None),
+        ([1e5, 1e8, 1e9], 3, math.inf, 1e8),
+        ([1e6, 1e9, 1e6], 3, math.inf, 1e6),
+        ([5e5], 1, 1e6, 1e6),
+        ([1e9], 0, 1e6, None),
+        ([1e9] * 3, 0, 1e6, 1e9),
+    ],
+)
 def test_one_pause_does_not_change_the_measured_rate_of_a_link(samples, took_s, known, rate):
     assert conclude(samples, took_s, known) == rate
 
@@ -176,8 +187,14 @@ async def test_a_chunk_that_trickles_in_is_not_requested_again(autojump_clock, i
         return bytearray(b"data")
 
     chunks = Mock(find=lambda _: None, from_log=lambda _: None, add=AsyncMock())
-    fetcher = Fetcher("a", get, chunks, lambda _: True, lambda _: "bc",
-                      trickled_bytes=lambda _: int(1000 * trio.current_time()) * is_trickling)
+    fetcher = Fetcher(
+        "a",
+        get,
+        chunks,
+        lambda _: True,
+        lambda _: "bc",
+        trickled_bytes=lambda _: int(1000 * trio.current_time()) * is_trickling,
+    )
     await fetcher.fetch(blake3(b"data").digest())
     assert asked == expected
 
@@ -230,7 +247,8 @@ async def test_a_pause_of_the_near_member_causes_no_resend_to_the_distant_one(au
 
 
 async def test_an_overloaded_member_is_rarely_measured_and_its_link_is_not_rated_as_slow(
-        autojump_clock, monkeypatch, nursery):
+    autojump_clock, monkeypatch, nursery
+):
     async def train(_: object) -> float:
         await trio.sleep(0.05)
         return 5e6

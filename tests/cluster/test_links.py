@@ -189,8 +189,9 @@ async def test_a_removal_notice_from_an_unauthenticated_peer_is_ignored(tmp_path
             await hello.dial(guest, "n1", n1.address, peer.CONTROL, lambda: {n1.fingerprint: "n1"})
         # A survivor that was recovered is another cluster, whose list says nothing to those it left.
         with pytest.raises(PeerRefused) as refused:
-            await hello.dial(replace(guest, cluster_id="c-0"), "n1", n1.address, peer.CONTROL,
-                             lambda: {n1.fingerprint: "n1"})
+            await hello.dial(
+                replace(guest, cluster_id="c-0"), "n1", n1.address, peer.CONTROL, lambda: {n1.fingerprint: "n1"}
+            )
         assert not isinstance(refused.value, PeerRemovedUs)
 
 
@@ -258,8 +259,13 @@ async def test_malformed_messages_drop_the_link_and_nothing_else(tmp_path):
             raise FrameError("no raft message")
 
         n1.links.on_message("raft", refuse)
-        for data in (b"\xff\xff\xff\xff", b"\x00\x00\x00\x01\xc1", peer.encode_control("raft", b"x"),
-                     peer.encode_control(peer.ASK, b"junk"), peer.encode_control(peer.ANSWER, b"junk")):
+        for data in (
+            b"\xff\xff\xff\xff",
+            b"\x00\x00\x00\x01\xc1",
+            peer.encode_control("raft", b"x"),
+            peer.encode_control(peer.ASK, b"junk"),
+            peer.encode_control(peer.ANSWER, b"junk"),
+        ):
             stream = await hello.dial(me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
             await until(lambda: "n2" in n1.links.connected())
             await stream.send_all(data)

@@ -47,9 +47,11 @@ class Bomb:
         return os._exit, (7,)
 
 
-@pytest.mark.parametrize("data", [b"GET / HTTP/1.1\r\n\r\n", pickle.dumps(Bomb()), b"\xc3" + os.urandom(64),
-                                  b"SSH-2.0-x\r\n", b"\x00" * 100_000],
-                         ids=["http", "pickle", "random", "ssh", "zeros"])
+@pytest.mark.parametrize(
+    "data",
+    [b"GET / HTTP/1.1\r\n\r\n", pickle.dumps(Bomb()), b"\xc3" + os.urandom(64), b"SSH-2.0-x\r\n", b"\x00" * 100_000],
+    ids=["http", "pickle", "random", "ssh", "zeros"],
+)
 async def test_connections_with_an_unknown_protocol_are_closed_and_counted(tmp_path, data):
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
@@ -75,8 +77,14 @@ async def test_hostile_tls_and_frames_are_refused(tmp_path):
             stream.close()
 
         refused = node.listener.counts["refused"]
-        for data in (b"\xff\xff\xff\xff", frames.encode(pickle.dumps(1)), frames.encode("x" * 2000), b"\x00" * 4,
-                     frames.encode({"raftmft": 1}), frames.encode([1, 2])):
+        for data in (
+            b"\xff\xff\xff\xff",
+            frames.encode(pickle.dumps(1)),
+            frames.encode("x" * 2000),
+            b"\x00" * 4,
+            frames.encode({"raftmft": 1}),
+            frames.encode([1, 2]),
+        ):
             await greeting(data)
             refused += 1
             assert node.listener.counts["refused"] == refused
@@ -112,8 +120,10 @@ async def test_another_ca_is_refused_by_either_side(tmp_path):
             await hello.dial(other, "n1", node.address, peer.CONTROL, lambda: cluster.directory)
 
 
-@pytest.mark.parametrize(("change", "reason"), [
-    ({"cluster_id": "c-2"}, "this is cluster c-1"), ({"member": "n3"}, "your certificate is that of n2")])
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [({"cluster_id": "c-2"}, "this is cluster c-1"), ({"member": "n3"}, "your certificate is that of n2")],
+)
 async def test_a_hello_with_the_wrong_member_or_cluster_is_refused(tmp_path, change, reason):
     async with cluster_of(tmp_path, "n1") as cluster:
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
@@ -133,6 +143,7 @@ async def test_a_member_of_a_later_version_is_welcomed_and_one_of_too_old_a_vers
             def later(hello):
                 [value] = frames.FrameReader().feed(said(hello))
                 return frames.encode({**value, "raftmft": version, "colour": "blue"})
+
             monkeypatch.setattr(peer, "encode_hello", later)
 
         greet(peer.VERSION + 1)

@@ -24,6 +24,7 @@ PATIENT = Policy(math.inf, math.inf, math.inf)
 @pytest.fixture(params=["splice", "no pipes", "no splice"])
 def join(request, monkeypatch):
     """A function that returns a client, a server and the pump between them."""
+
     def fail(*_, **__):
         raise OSError(errno.EINVAL, "not here")
 
@@ -31,6 +32,7 @@ def join(request, monkeypatch):
         monkeypatch.setattr(os, "pipe2" if request.param == "no pipes" else "splice", fail)
     pumps = functools.cache(lambda: Pumps(lambda _: False))
     with ExitStack() as stack:
+
         def make(policy=PATIENT, **options):
             (client, near), (server, far) = tcp_pair(), tcp_pair()
             for sock in (client, near, server, far):
@@ -47,6 +49,7 @@ def in_loop(test):
     @functools.wraps(test)
     def run(*arguments, **options):
         uvloop.run(asyncio.wait_for(test(*arguments, **options), GUARD_S))
+
     return run
 
 

@@ -166,8 +166,14 @@ async def test_forged_stale_and_broken_prefaces_are_closed(nursery):
     address = await nursery.start(target.run)
     good = target.source.make("n2", "198.51.100.9", 4711, 30)
     other_key = PrefaceGuard(b"o" * 32, "n1").make("n2", "198.51.100.9", 4711, 30)
-    for data in (other_key, target.source.make("n3", "198.51.100.9", 1, 30), good[:20], good[:-1],
-                 MAGIC + b"\xff" * 100, good[:-1] + bytes([good[-1] ^ 1])):
+    for data in (
+        other_key,
+        target.source.make("n3", "198.51.100.9", 1, 30),
+        good[:20],
+        good[:-1],
+        MAGIC + b"\xff" * 100,
+        good[:-1] + bytes([good[-1] ^ 1]),
+    ):
         stream = await trio.open_tcp_stream(*address)
         try:
             await stream.send_all(data)

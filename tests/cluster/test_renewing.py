@@ -44,7 +44,8 @@ def test_a_prepared_key_and_certificate_replace_the_old_pair(files: CertificateF
 
 @pytest.mark.parametrize("renames", [0, 1, 2])
 def test_a_crash_between_any_two_renames_leaves_a_matching_pair(
-        files: CertificateFiles, monkeypatch: pytest.MonkeyPatch, renames: int) -> None:
+    files: CertificateFiles, monkeypatch: pytest.MonkeyPatch, renames: int
+) -> None:
     renewing.prepare(files, NEW)
     real, left = os.rename, [renames]
 

@@ -222,8 +222,13 @@ async def test_a_batch_is_fetched_despite_a_faulty_first_member(tmp_path, monkey
                 node.storage.append(chunk_id, chunks[chunk_id])
         if fault == "old version":
             decode = peer.decode_bulk
-            monkeypatch.setattr(peer, "decode_bulk", lambda *args: (
-                peer.Unknown(message.seq) if isinstance(message := decode(*args), peer.GetMany) else message))
+            monkeypatch.setattr(
+                peer,
+                "decode_bulk",
+                lambda *args: (
+                    peer.Unknown(message.seq) if isinstance(message := decode(*args), peer.GetMany) else message
+                ),
+            )
         elif fault == "damaged":
             n2.storage.damage(common[1])
         elif fault == "lies":

@@ -139,8 +139,9 @@ async def test_a_stalled_owner_gets_a_stand_in_and_still_receives_its_copy(tmp_p
 
 @pytest.mark.timed
 async def test_a_put_without_enough_members_fails_promptly_with_no_quorum(tmp_path):
-    async with cluster_of(tmp_path, "n1", "n2",
-                          puts={"unreachable_deadline_s": scaled(1.0, UNREACHABLE_DEADLINE_S)}) as cluster:
+    async with cluster_of(
+        tmp_path, "n1", "n2", puts={"unreachable_deadline_s": scaled(1.0, UNREACHABLE_DEADLINE_S)}
+    ) as cluster:
         n1, n2 = cluster.nodes.values()
         _, data = chunk()
         with within(5, "the refusal"), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2"):
@@ -259,8 +260,9 @@ async def test_background_copies_are_bounded_and_the_rest_is_left_to_repair(tmp_
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 3 * MIB)
     gate = threading.Event()
     # n3 makes no progress, so waiting would not change the result.
-    async with cluster_of(tmp_path, "n1", "n2", "n3",
-                          puts={"chain_patience_s": NEVER_S, "room_wait_s": 0.0}) as cluster:
+    async with cluster_of(
+        tmp_path, "n1", "n2", "n3", puts={"chain_patience_s": NEVER_S, "room_wait_s": 0.0}
+    ) as cluster:
         n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
         n1.replicator.chains = chains
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
@@ -365,10 +367,19 @@ async def test_fetches_of_one_chunk_share_one_transfer(tmp_path):
         assert len(failed) == 5 and n2.server.counts["missed"] == 1
 
 
-@pytest.mark.parametrize("data", [
-    pickle.dumps([1]), b"\x00" * 64, b"\xff" * 64, peer.BULK_PREFIX.pack(5, 0) + b"\x93\x01\x02\x03\x04",
-    peer.BULK_PREFIX.pack(peer.MAX_BULK_HEADER + 1, 0), peer.BULK_PREFIX.pack(10, peer.MAX_BULK_BODY + 1),
-    peer.encode_bulk(peer.Ack(1)), peer.encode_bulk(peer.Put(1, b"i" * 32), 0)])
+@pytest.mark.parametrize(
+    "data",
+    [
+        pickle.dumps([1]),
+        b"\x00" * 64,
+        b"\xff" * 64,
+        peer.BULK_PREFIX.pack(5, 0) + b"\x93\x01\x02\x03\x04",
+        peer.BULK_PREFIX.pack(peer.MAX_BULK_HEADER + 1, 0),
+        peer.BULK_PREFIX.pack(10, peer.MAX_BULK_BODY + 1),
+        peer.encode_bulk(peer.Ack(1)),
+        peer.encode_bulk(peer.Put(1, b"i" * 32), 0),
+    ],
+)
 async def test_malformed_bulk_requests_drop_only_that_connection(tmp_path, data):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -389,8 +400,13 @@ async def test_an_unknown_bulk_request_is_refused_and_the_connection_stays_open(
         data, chunk_id = b"content", blake3(b"content").digest()
         header = msgpack.packb([peer.MAX_BULK_CODE, 3, {"a": 1}])
         stream = await n1.dial_bulk("n2")
-        await stream.send_all(peer.BULK_PREFIX.pack(len(header), 1000) + header + b"b" * 1000
-                              + peer.encode_bulk(peer.Put(4, chunk_id), len(data)) + data)
+        await stream.send_all(
+            peer.BULK_PREFIX.pack(len(header), 1000)
+            + header
+            + b"b" * 1000
+            + peer.encode_bulk(peer.Put(4, chunk_id), len(data))
+            + data
+        )
         answers = []
         for _ in range(2):
             head = bytearray(8)
@@ -424,8 +440,10 @@ async def test_a_peer_that_never_reads_its_replies_uses_bounded_memory(tmp_path,
 
     def is_blocked() -> bool:
         """The server's socket is full, and it takes no further request."""
-        return bool(trio.lowlevel.current_statistics().io_statistics.tasks_waiting_write
-                    and any(one._gets.statistics().tasks_waiting for one in connections))
+        return bool(
+            trio.lowlevel.current_statistics().io_statistics.tasks_waiting_write
+            and any(one._gets.statistics().tasks_waiting for one in connections)
+        )
 
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -527,8 +545,9 @@ async def test_with_real_segments_copies_outlive_their_process_and_damage_is_rep
         async with trio.open_nursery() as nursery:
             for chunk_id, _ in chunks:
                 place = n1.storage.find(chunk_id)
-                nursery.start_soon(n1.replicator.put, chunk_id, lambda p=place: n1.storage.reader.read(p),
-                                   ("n1", "n2", "n3"), 2)
+                nursery.start_soon(
+                    n1.replicator.put, chunk_id, lambda p=place: n1.storage.reader.read(p), ("n1", "n2", "n3"), 2
+                )
         for chunk_id, data in chunks:
             assert await n2.local_chunks.read(chunk_id) == await n3.local_chunks.read(chunk_id) == data
         damaged, data = chunks[4]

@@ -18,8 +18,13 @@ AUTHORITY = certs.make_authority("c", now=NOW)
 CLUSTER, MEMBER = "c0ffee", "id-n1"
 
 
-def after(old: certs.Issued, member: str = MEMBER, cluster: str = CLUSTER, now: datetime = NOW,
-          new: certs.Issued | None = None) -> certs.Issued:
+def after(
+    old: certs.Issued,
+    member: str = MEMBER,
+    cluster: str = CLUSTER,
+    now: datetime = NOW,
+    new: certs.Issued | None = None,
+) -> certs.Issued:
     """`old`, renewed once."""
     new = new or certs.issue_member(AUTHORITY, member, now=now)
     return certs.Issued(succeed(old, new.certificate, cluster, member), new.key)
@@ -37,10 +42,20 @@ LINE = line_of(4)
 OTHER = certs.issue_member(AUTHORITY, "id-n2", now=NOW)
 
 
-def judge(shown: certs.Issued, known: dict[str, bool], member: str = MEMBER, cluster: str = CLUSTER,
-          chain: tuple[tuple[bytes, bytes], ...] | None = None) -> str:
-    return objection(cluster, member, certs.der_of_pem(shown.certificate),
-                     chain_of(shown.certificate) if chain is None else chain, known.get)
+def judge(
+    shown: certs.Issued,
+    known: dict[str, bool],
+    member: str = MEMBER,
+    cluster: str = CLUSTER,
+    chain: tuple[tuple[bytes, bytes], ...] | None = None,
+) -> str:
+    return objection(
+        cluster,
+        member,
+        certs.der_of_pem(shown.certificate),
+        chain_of(shown.certificate) if chain is None else chain,
+        known.get,
+    )
 
 
 @pytest.mark.parametrize("missed", [1, 2, 3])
@@ -139,8 +154,10 @@ def test_a_certificate_file_stays_usable_with_its_chain_appended(tmp_path: Path)
     certs.server_context(files)
     alone = LINE[3].certificate.split(b"-----BEGIN RAFTMFT")[0]
     assert certs.fingerprint_of_pem(alone) == LINE[3].fingerprint and chain_of(alone) == ()
-    assert all(len(der) <= MAX_CERTIFICATE * 0.7 and len(signature) <= MAX_SIGNATURE
-               for der, signature in chain_of(LINE[3].certificate)), "with room for longer names"
+    assert all(
+        len(der) <= MAX_CERTIFICATE * 0.7 and len(signature) <= MAX_SIGNATURE
+        for der, signature in chain_of(LINE[3].certificate)
+    ), "with room for longer names"
 
 
 @pytest.mark.parametrize("junk", [b"", b"!!!!", b"AAAA", b"kcQBYQ==", b"ksQBYcQBYg==", b"wA=="])
@@ -148,7 +165,7 @@ def test_a_damaged_chain_is_read_as_empty(junk: bytes) -> None:
     block = b"-----BEGIN RAFTMFT ENDORSEMENT-----\n" + junk + b"\n-----END RAFTMFT ENDORSEMENT-----\n"
     assert chain_of(LINE[1].certificate + block) == ()
     assert len(chain_of(LINE[1].certificate)) == 1
-    assert chain_of(LINE[0].certificate + LINE[1].certificate[len(LINE[0].certificate):] * 9) == ()
+    assert chain_of(LINE[0].certificate + LINE[1].certificate[len(LINE[0].certificate) :] * 9) == ()
 
 
 @given(st.lists(st.tuples(st.binary(max_size=200), st.binary(max_size=100)), max_size=MAX_ENDORSEMENTS + 2))

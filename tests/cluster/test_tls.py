@@ -34,8 +34,9 @@ def tcp_pair() -> tuple[socket.socket, socket.socket]:
     return one, other
 
 
-async def linked(selves, *, uses_threads: bool = False,
-                 turn_s: float = socket_threads.TURN_S) -> tuple[TlsStream, TlsStream]:
+async def linked(
+    selves, *, uses_threads: bool = False, turn_s: float = socket_threads.TURN_S
+) -> tuple[TlsStream, TlsStream]:
     (a, _), (b, _) = selves
     one, other = tcp_pair()
     client, server = TlsStream(one, a.client, server_side=False), TlsStream(other, b.server, server_side=True)

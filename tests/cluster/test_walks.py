@@ -131,9 +131,19 @@ async def stand_ins(world, references, nursery, monkeypatch):
     """Runs the stand-ins of n1, which notice a change of `world.dead` at once."""
     monkeypatch.setattr(standins, "beat", lambda _: trio.lowlevel.checkpoint())
     world.dead = set()
-    stand_ins = standins.StandIns("n1", lambda: MEMBERS, lambda: 3, lambda: world.dead, lambda: -1, world.since,
-                                  lambda: world.applied, world.local_chunks, world.fetcher,
-                                  Marker(world.path), epoch=lambda: world.placement)
+    stand_ins = standins.StandIns(
+        "n1",
+        lambda: MEMBERS,
+        lambda: 3,
+        lambda: world.dead,
+        lambda: -1,
+        world.since,
+        lambda: world.applied,
+        world.local_chunks,
+        world.fetcher,
+        Marker(world.path),
+        epoch=lambda: world.placement,
+    )
     nursery.start_soon(stand_ins.run)
     return stand_ins
 
@@ -148,7 +158,8 @@ def publish_for_stand_in(world: World) -> None:
 
 
 async def test_the_walk_for_a_member_ends_when_it_returns_and_is_repeated_when_it_dies_again(
-        world, references, stand_ins):
+    world, references, stand_ins
+):
     publish_for_stand_in(world)
     world.dead = {"n3"}
     await reach(references, SLICE)

@@ -75,6 +75,7 @@ class Host:
 def with_hosts(scenario):
     def test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         run(tmp_path, "abc", lambda *members: scenario(*map(Host, members), monkeypatch))
+
     return test
 
 

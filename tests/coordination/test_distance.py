@@ -67,8 +67,11 @@ def test_a_probe_allows_for_the_round_trip(known_s, is_suspected):
     for tick in range(100):
         for name, other in ("ab", "ba"):
             members[name].set_members("ab")
-            replies = [reply for _, message in arriving.pop((tick, name), [])
-                       for reply in members[name].receive(other, message, tick / 10)]
+            replies = [
+                reply
+                for _, message in arriving.pop((tick, name), [])
+                for reply in members[name].receive(other, message, tick / 10)
+            ]
             arriving[tick + 3, other] = replies + members[name].tick(tick / 10)
     assert any(event.what == "suspect" for event in members["a"].take_events()) == is_suspected
 
@@ -77,16 +80,32 @@ def seen_by(me, sites, apart_s=0.1, *, slow=None, old="", voters="", before=None
     """Members a, b, c... have one letter of `sites` each. `slow` has the slow lines that each has measured."""
     site = dict(zip("abcdefg", sites, strict=False))
     trips = {one: {other: apart_s * (site[one] != site[other]) for other in site} for one in site}
-    return assess(before or Distances(me), trips[me], {
-        one: None if one in old else locate(trips[one], site, voters or site, (slow or {}).get(one, ""))
-        for one in site})
+    return assess(
+        before or Distances(me),
+        trips[me],
+        {
+            one: None if one in old else locate(trips[one], site, voters or site, (slow or {}).get(one, ""))
+            for one in site
+        },
+    )
 
 
-@pytest.mark.parametrize(("sites", "slow", "distant"), [
-    ("xxy", {}, "c"), ("xyz", {}, ""), ("xy", {}, ""), ("x", {}, ""), ("xxxyy", {}, "de"), ("xxyyz", {}, ""),
-    ("xxx", {"a": "c"}, "c"), ("xxx", {"a": "c", "c": "ab"}, "c"), ("xxx", {"a": "c", "c": "a"}, "")])
+@pytest.mark.parametrize(
+    ("sites", "slow", "distant"),
+    [
+        ("xxy", {}, "c"),
+        ("xyz", {}, ""),
+        ("xy", {}, ""),
+        ("x", {}, ""),
+        ("xxxyy", {}, "de"),
+        ("xxyyz", {}, ""),
+        ("xxx", {"a": "c"}, "c"),
+        ("xxx", {"a": "c", "c": "ab"}, "c"),
+        ("xxx", {"a": "c", "c": "a"}, ""),
+    ],
+)
 def test_all_members_agree_on_the_distant_ones(sites, slow, distant):
-    assert {seen_by(me, sites, slow=slow).distant for me in "abcde"[:len(sites)]} == {frozenset(distant)}
+    assert {seen_by(me, sites, slow=slow).distant for me in "abcde"[: len(sites)]} == {frozenset(distant)}
 
 
 def test_a_member_of_an_earlier_version_is_judged_by_its_round_trip():
@@ -119,11 +138,16 @@ def test_sessions_are_not_relayed_over_a_distant_or_slow_link_for_balancing(lead
     assert routed(seen_by("a", "xyz"), leader) == "abc"
 
 
-@pytest.mark.parametrize(("near", "is_used"), [
-    ({"sessions": 500, "activity": Activity(workers_percent=70)}, False),
-    ({"sessions": 10, "activity": Activity(workers_percent=100)}, False),
-    ({"sessions": 100, "activity": Activity(workers_percent=100)}, True),
-    ({"mode": "draining"}, True), ({"has_quorum": False}, True)])
+@pytest.mark.parametrize(
+    ("near", "is_used"),
+    [
+        ({"sessions": 500, "activity": Activity(workers_percent=70)}, False),
+        ({"sessions": 10, "activity": Activity(workers_percent=100)}, False),
+        ({"sessions": 100, "activity": Activity(workers_percent=100)}, True),
+        ({"mode": "draining"}, True),
+        ({"has_quorum": False}, True),
+    ],
+)
 def test_a_distant_member_serves_only_if_the_near_ones_cannot(near, is_used):
     load = replace(IDLE, **near)
     assert ("c" in routed(seen_by("a", "xxy"), "a", load)) == is_used
@@ -151,8 +175,18 @@ def test_a_distant_leader_hands_over_with_growing_pauses():
     assert attempts(LeaderPlacement(), 100) == [PATIENCE_S + after_s for after_s in (0, 10, 30, 70)]
 
 
-@pytest.mark.parametrize("obstacle", [{"sites": "xyz"}, {"working": "c"}, {"mode": "draining"}, {"version": "0.6.0"},
-                                      {"has_broken_link": True}, {"position": None}, {"shortage": 1}])
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        {"sites": "xyz"},
+        {"working": "c"},
+        {"mode": "draining"},
+        {"version": "0.6.0"},
+        {"has_broken_link": True},
+        {"position": None},
+        {"shortage": 1},
+    ],
+)
 def test_a_leader_stays_without_a_better_successor(obstacle):
     assert not attempts(LeaderPlacement(), **obstacle)
 

@@ -28,36 +28,41 @@ class Observer:
 
     def watch(self, seconds: float, *loads: Load, age_s: float = 0.0, silent_s: float = 0.0) -> Assessment:
         """The members are a, b and c. `age_s` and `silent_s` apply to a."""
-        seen = {name: MemberView("alive", 1, one, age_s * (name == "a"))
-                for name, one in zip("abc", loads, strict=False)}
+        seen = {
+            name: MemberView("alive", 1, one, age_s * (name == "a")) for name, one in zip("abc", loads, strict=False)
+        }
         for _ in range(round(seconds / SAMPLE_S)):
             self.now_s += SAMPLE_S
             assessment = self.judge.assess(seen, "abc", {"a": silent_s}, self.now_s)
         return assessment
 
 
-@pytest.mark.parametrize(("loads", "condition", "avoided", "failed"), [
-    ((load(90, 200), WELL, WELL), "healthy", "", ""),
-    ((load(300), WELL, WELL), "slow", "a", ""),
-    ((load(2, 300), WELL, WELL), "slow", "a", ""),
-    ((replace(load(2, 3000), mode="witness"), WELL, WELL), "healthy", "", ""),
-    ((load(3000), WELL, WELL), "slow", "a", "a"),
-    ((load(3000), WELL), "slow", "a", ""),
-    ((load(900), load(300), WELL), "healthy", "", ""),
-    ((load(3000),) * 3, "slow", "", ""),
-    ((load(pending_ms=4000), WELL, WELL), "stalled", "a", "a"),
-    ((load(pending_ms=4000),) * 3, "healthy", "", ""),
-    ((load(pending_ms=8000),) * 3, "stalled", "", ""),
-    ((load(has_leader=False), WELL, WELL), "behind", "a", "a"),
-    ((load(has_leader=False),) * 3, "healthy", "", ""),
-    ((replace(WELL, applied_index=8), WELL, WELL), "behind", "a", "a"),
-    ((WELL, WELL, replace(load(has_leader=False), applied_index=99)), "healthy", "c", "c"),
-    ((OLD, WELL, OLD), "healthy", "", ""),
-    ((replace(OLD, applied_index=8), WELL, WELL), "behind", "a", "a"),
-    ((replace(OLD, disk=Disk.STALLED), WELL, WELL), "stalled", "a", "a"),
-])
+@pytest.mark.parametrize(
+    ("loads", "condition", "avoided", "failed"),
+    [
+        ((load(90, 200), WELL, WELL), "healthy", "", ""),
+        ((load(300), WELL, WELL), "slow", "a", ""),
+        ((load(2, 300), WELL, WELL), "slow", "a", ""),
+        ((replace(load(2, 3000), mode="witness"), WELL, WELL), "healthy", "", ""),
+        ((load(3000), WELL, WELL), "slow", "a", "a"),
+        ((load(3000), WELL), "slow", "a", ""),
+        ((load(900), load(300), WELL), "healthy", "", ""),
+        ((load(3000),) * 3, "slow", "", ""),
+        ((load(pending_ms=4000), WELL, WELL), "stalled", "a", "a"),
+        ((load(pending_ms=4000),) * 3, "healthy", "", ""),
+        ((load(pending_ms=8000),) * 3, "stalled", "", ""),
+        ((load(has_leader=False), WELL, WELL), "behind", "a", "a"),
+        ((load(has_leader=False),) * 3, "healthy", "", ""),
+        ((replace(WELL, applied_index=8), WELL, WELL), "behind", "a", "a"),
+        ((WELL, WELL, replace(load(has_leader=False), applied_index=99)), "healthy", "c", "c"),
+        ((OLD, WELL, OLD), "healthy", "", ""),
+        ((replace(OLD, applied_index=8), WELL, WELL), "behind", "a", "a"),
+        ((replace(OLD, disk=Disk.STALLED), WELL, WELL), "stalled", "a", "a"),
+    ],
+)
 def test_the_condition_of_a_member_decides_whether_it_is_avoided_or_failed(
-        loads: tuple[Load, ...], condition: str, avoided: str, failed: str) -> None:
+    loads: tuple[Load, ...], condition: str, avoided: str, failed: str
+) -> None:
     found = Observer().watch(10, *loads)
     assert (found.members["a"].condition, found.avoided, found.failed) == (condition, set(avoided), set(failed))
 

@@ -53,8 +53,10 @@ def test_thirty_connections_spread_evenly_while_reports_come_in_late(seed, gap_s
                 count = sum(at <= made_at and where == member for at, where in arrivals)
                 seen[member].append((made_at + chance.uniform(0, 0.3), count))
                 report_at[member] += 0.5
-        loads = {member: replace(IDLE, sessions=max(count for at, count in reports if at <= now))
-                 for member, reports in seen.items()}
+        loads = {
+            member: replace(IDLE, sessions=max(count for at, count in reports if at <= now))
+            for member, reports in seen.items()
+        }
         chosen = choose(THREE, loads, routed.counts(loads, now), "a")
         routed.note(chosen, loads[chosen].sessions, now)
         arrivals.append((now + 0.03, chosen))
@@ -141,18 +143,31 @@ def test_a_member_with_a_full_disk_ranks_below_healthy_ones_but_above_stalled_on
     assert choose(THREE, {"a": stalled, "b": told}, {}, "a") == "b", "others can keep what it is given"
 
 
-loads_of = st.builds(Load, sessions=st.integers(0, 99), bytes_per_s=st.integers(0, 1 << 40), cpu=st.floats(-1, 9),
-                     disk_free=st.integers(0, 1 << 40), mode=st.sampled_from(["active", "standby", "draining"]),
-                     has_quorum=st.booleans())
+loads_of = st.builds(
+    Load,
+    sessions=st.integers(0, 99),
+    bytes_per_s=st.integers(0, 1 << 40),
+    cpu=st.floats(-1, 9),
+    disk_free=st.integers(0, 1 << 40),
+    mode=st.sampled_from(["active", "standby", "draining"]),
+    has_quorum=st.booleans(),
+)
 
 
-@given(st.lists(st.tuples(st.sampled_from(["active", "standby", "witness", "draining"]), st.integers(-1, 300)),
-                max_size=6), st.data())
+@given(
+    st.lists(
+        st.tuples(st.sampled_from(["active", "standby", "witness", "draining"]), st.integers(-1, 300)), max_size=6
+    ),
+    st.data(),
+)
 def test_a_member_that_can_serve_is_chosen_whenever_one_exists(kinds, data):
     members = [Member(f"m{n}", mode, weight) for n, (mode, weight) in enumerate(kinds)]
     loads = {m.id: data.draw(loads_of) for m in members if data.draw(st.booleans())}
-    able = {m.id for m in members if m.id in loads and loads[m.id].has_quorum
-            and {m.mode, loads[m.id].mode} <= {"active", "standby"}}
+    able = {
+        m.id
+        for m in members
+        if m.id in loads and loads[m.id].has_quorum and {m.mode, loads[m.id].mode} <= {"active", "standby"}
+    }
     chosen = choose(members, loads, {}, "m0")
     assert (chosen in able) if able else chosen is None
 
@@ -195,8 +210,13 @@ def burst(loads, entries, leader=None):
 
     def current(name):
         load, (arrivals, recent) = loads[name], routers[name].arrivals(0)
-        return replace(load, sessions=load.sessions + served.count(name), activity=load.activity._replace(
-            arrivals=load.activity.arrivals + arrivals, burst=load.activity.burst + recent))
+        return replace(
+            load,
+            sessions=load.sessions + served.count(name),
+            activity=load.activity._replace(
+                arrivals=load.activity.arrivals + arrivals, burst=load.activity.burst + recent
+            ),
+        )
 
     routers = {name: Router(name, lambda name=name: reported.update({name: current(name)})) for name in loads}
     for entry in entries:
@@ -209,16 +229,24 @@ def test_a_burst_that_arrives_evenly_is_not_relayed(percent):
     assert burst(dict.fromkeys("abc", measured(workers_percent=percent)), "abc" * 20, "a") == "abc" * 20
 
 
-@pytest.mark.parametrize(("load", "most"), [
-    (measured(), 10), (measured(workers_percent=100), 15), (measured(10, arrivals=20, burst=3), 18)])
+@pytest.mark.parametrize(
+    ("load", "most"), [(measured(), 10), (measured(workers_percent=100), 15), (measured(10, arrivals=20, burst=3), 18)]
+)
 def test_a_burst_through_one_address_is_spread(load, most):
     assert max(Counter(burst(dict.fromkeys("abcdefghi", load), "a" * 90)).values()) <= most
 
 
 @pytest.mark.parametrize("entries", ["aaa", "bbb", "abc"])
-@pytest.mark.parametrize(("figure", "cause"), [
-    ({"workers_percent": 95}, "workers"), ({"node_percent": 95}, "node"), ({"lag_ms": 300}, "lag"),
-    ({"host_percent": 95, "host_id": 1}, "host"), ({"quota_percent": 95, "quota_id": 1}, "quota")])
+@pytest.mark.parametrize(
+    ("figure", "cause"),
+    [
+        ({"workers_percent": 95}, "workers"),
+        ({"node_percent": 95}, "node"),
+        ({"lag_ms": 300}, "lag"),
+        ({"host_percent": 95, "host_id": 1}, "host"),
+        ({"quota_percent": 95, "quota_id": 1}, "quota"),
+    ],
+)
 def test_a_saturated_member_is_avoided_although_it_has_no_sessions(figure, cause, entries):
     loads = dict.fromkeys("ac", measured(40, host_percent=70)) | {"b": measured(**figure)}
     assert "b" not in burst(loads, entries * 30)

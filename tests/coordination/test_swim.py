@@ -59,8 +59,16 @@ def test_a_restarted_member_is_alive_at_once(after_s):
     world.kill("m1")
     world.run(after_s)
     world.boot("m1")
-    assert world.until(lambda: world.all_hold("m1", "alive")
-                       and all(world.nodes[n].view()["m1"].incarnation >= 2000 for n in world.names), 5) <= 0.15
+    assert (
+        world.until(
+            lambda: (
+                world.all_hold("m1", "alive")
+                and all(world.nodes[n].view()["m1"].incarnation >= 2000 for n in world.names)
+            ),
+            5,
+        )
+        <= 0.15
+    )
     world.run(5)
     assert world.all_hold("m1", "alive")
 
@@ -105,8 +113,13 @@ def test_partitioned_members_are_declared_dead_and_recover_when_the_partition_he
     world = World(5)
     world.settle()
     world.partition({"m0", "m1"}, {"m2", "m3", "m4"})
-    world.until(lambda: world.states("m0") == {"m0": "alive", "m1": "alive", "m2": "dead", "m3": "dead", "m4": "dead"}
-                and world.states("m3") == {"m0": "dead", "m1": "dead", "m2": "alive", "m3": "alive", "m4": "alive"}, 4)
+    world.until(
+        lambda: (
+            world.states("m0") == {"m0": "alive", "m1": "alive", "m2": "dead", "m3": "dead", "m4": "dead"}
+            and world.states("m3") == {"m0": "dead", "m1": "dead", "m2": "alive", "m3": "alive", "m4": "alive"}
+        ),
+        4,
+    )
     node = world.nodes["m0"]
     assert {member: node.state_of(member) for member in world.names} == world.states("m0")
     assert node.state_of("m9") is None
@@ -192,8 +205,11 @@ def test_the_newest_load_reports_reach_all_members_promptly(count):
         world.nodes[name].set_load(Load(sessions=n + 100, has_quorum=True))
 
     def known():
-        return all(view.load is not None and view.load.sessions == 100 + int(member[1:])
-                   for name in world.names for member, view in world.nodes[name].view().items())
+        return all(
+            view.load is not None and view.load.sessions == 100 + int(member[1:])
+            for name in world.names
+            for member, view in world.nodes[name].view().items()
+        )
 
     assert world.until(known, 5) <= (1 if count == 3 else 2)
     reports = [e for e in world.events if e[2].what == "load"]
@@ -298,10 +314,21 @@ def test_an_acknowledgment_of_another_ping_does_not_keep_a_member_alive():
     assert node.view()["b"].state == "suspect"
 
 
-rumours = st.builds(Rumour, st.sampled_from(["a", "b", "c", "d", "x"]), st.sampled_from(State),
-                    st.integers(0, MAX_INCARNATION), st.integers(0, 1 << 62), st.none() | st.builds(Load))
-messages = st.builds(Message, st.sampled_from(Kind), st.integers(0, 50), st.sampled_from(["a", "b", "c", "x"]),
-                     st.lists(rumours, max_size=5).map(tuple))
+rumours = st.builds(
+    Rumour,
+    st.sampled_from(["a", "b", "c", "d", "x"]),
+    st.sampled_from(State),
+    st.integers(0, MAX_INCARNATION),
+    st.integers(0, 1 << 62),
+    st.none() | st.builds(Load),
+)
+messages = st.builds(
+    Message,
+    st.sampled_from(Kind),
+    st.integers(0, 50),
+    st.sampled_from(["a", "b", "c", "x"]),
+    st.lists(rumours, max_size=5).map(tuple),
+)
 
 
 @settings(max_examples=scaled(40, 100), deadline=None)

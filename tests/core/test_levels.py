@@ -145,7 +145,7 @@ def test_an_outdated_program_stops_at_the_entry_that_raises_the_level(tmp_path: 
     old = open_machine(tmp_path / "old")
     old.apply_batch(entries)
     with pytest.raises(ProgramTooOld, match=LINE):
-        old.apply_batch(world.entries[len(entries):])
+        old.apply_batch(world.entries[len(entries) :])
     assert old.applied == entries[-1].index, "and does not apply it"
 
 
@@ -227,7 +227,8 @@ class BusyAuthor(Author):
 @settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 def test_at_one_level_two_versions_have_the_same_state(
-        level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]) -> None:
+    level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]
+) -> None:
     with tempfile.TemporaryDirectory() as name:
         world = World(Path(name) / "author", bootstrap=False)
         if level == NEXT:

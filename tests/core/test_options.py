@@ -38,12 +38,19 @@ def test_every_default_round_trips_through_its_text(world: World, key: str) -> N
     assert option.help and option.allowed
 
 
-@pytest.mark.parametrize(("key", "text", "stored", "value"), [
-    ("login.limit_s", "007", "7", 7),
-    ("proxy.trusted", " 10.0.0.0/8 , 192.0.2.1,fd00::/8,10.0.0.0/8", "10.0.0.0/8,192.0.2.1/32,fd00::/8",
-     (ip_network("10.0.0.0/8"), ip_network("192.0.2.1/32"), ip_network("fd00::/8"))),
-    ("login.max_startups", "10:50:20", "10:50:20", Startups(10, 50, 20)),
-])
+@pytest.mark.parametrize(
+    ("key", "text", "stored", "value"),
+    [
+        ("login.limit_s", "007", "7", 7),
+        (
+            "proxy.trusted",
+            " 10.0.0.0/8 , 192.0.2.1,fd00::/8,10.0.0.0/8",
+            "10.0.0.0/8,192.0.2.1/32,fd00::/8",
+            (ip_network("10.0.0.0/8"), ip_network("192.0.2.1/32"), ip_network("fd00::/8")),
+        ),
+        ("login.max_startups", "10:50:20", "10:50:20", Startups(10, 50, 20)),
+    ],
+)
 def test_values_are_stored_in_canonical_form(world: World, key: str, text: str, stored: str, value: object) -> None:
     assert world.ok(c.ConfigSet(key, text, "op")) == {"value": stored}
     assert get(world, key) == value
@@ -57,15 +64,34 @@ def test_values_are_stored_in_canonical_form(world: World, key: str, text: str, 
     assert get(world, key) == OPTIONS[key].parse(OPTIONS[key].default)
 
 
-@pytest.mark.parametrize(("key", "text"), [
-    ("replicas", "0"), ("replicas", "17"), ("replicas", "three"), ("replicas", "-1"), ("replicas", "1" * 400),
-    ("replicas", "\u0663"), ("replicas", "2.0"), ("proxy.trusted", "10.0.0.1/8"), ("proxy.trusted", "balancer"),
-    ("proxy.trusted", "fe80::1%eth0"), ("proxy.trusted", "10.0.0.0/33"), ("proxy.trusted", ",".join(
-        f"10.0.{i // 256}.{i % 256}" for i in range(257))), ("login.max_startups", "10"),
-    ("login.max_startups", "300:30:100"), ("login.max_startups", "1:0:2"), ("login.max_startups", "1:101:2"),
-    ("login.max_startups", "0:30:2"), ("login.max_startups", "1:2:3:4"), ("login.limit_s", "0"),
-    ("login.limit_s", "3601"),
-    ("login.rate_per_address", " 5"), ("login.rate_per_address", "\0"), ("login.limit_s", "9" * 5000)])
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [
+        ("replicas", "0"),
+        ("replicas", "17"),
+        ("replicas", "three"),
+        ("replicas", "-1"),
+        ("replicas", "1" * 400),
+        ("replicas", "\u0663"),
+        ("replicas", "2.0"),
+        ("proxy.trusted", "10.0.0.1/8"),
+        ("proxy.trusted", "balancer"),
+        ("proxy.trusted", "fe80::1%eth0"),
+        ("proxy.trusted", "10.0.0.0/33"),
+        ("proxy.trusted", ",".join(f"10.0.{i // 256}.{i % 256}" for i in range(257))),
+        ("login.max_startups", "10"),
+        ("login.max_startups", "300:30:100"),
+        ("login.max_startups", "1:0:2"),
+        ("login.max_startups", "1:101:2"),
+        ("login.max_startups", "0:30:2"),
+        ("login.max_startups", "1:2:3:4"),
+        ("login.limit_s", "0"),
+        ("login.limit_s", "3601"),
+        ("login.rate_per_address", " 5"),
+        ("login.rate_per_address", "\0"),
+        ("login.limit_s", "9" * 5000),
+    ],
+)
 def test_bad_values_are_refused_and_the_line_says_what_is_allowed(world: World, key: str, text: str) -> None:
     assert world.refused(c.ConfigSet(key, text)) == Code.INVALID
     rejection = world.apply(c.ConfigSet(key, text)).rejection
@@ -76,7 +102,8 @@ def test_an_unknown_key_is_refused_and_the_line_lists_the_known(world: World) ->
     assert world.refused(c.ConfigSet("replica", "3")) == Code.NOT_FOUND
     rejection = world.apply(c.ConfigSet("replica\n", "3")).rejection
     assert rejection is not None and all(
-        key in rejection.text for key, option in OPTIONS.items() if option.level == BASELINE)
+        key in rejection.text for key, option in OPTIONS.items() if option.level == BASELINE
+    )
 
 
 def test_an_option_of_a_later_level_is_unknown_below_it(world: World) -> None:
@@ -84,7 +111,8 @@ def test_an_option_of_a_later_level_is_unknown_below_it(world: World) -> None:
     rejection = world.apply(c.ConfigSet(KEEPALIVE_KEY, "30")).rejection
     assert rejection is not None and rejection.text == (
         f"there is no option '{KEEPALIVE_KEY}'; known are replicas, proxy.trusted, login.max_startups, "
-        "login.rate_per_address, login.limit_s, dedup.scope, audit.opens, ssh.algorithms")
+        "login.rate_per_address, login.limit_s, dedup.scope, audit.opens, ssh.algorithms"
+    )
     assert get(world, KEEPALIVE_KEY) == 0
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"begun", "1", ENCRYPTION))

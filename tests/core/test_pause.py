@@ -62,8 +62,14 @@ def test_a_backup_of_any_level_is_paused_and_has_the_options_of_an_upgraded_clus
     made = DataDir(tmp_path)
     made.journal.parent.mkdir()
     me = c.MemberSpec("id-new", "new", "10.0.0.9", 7400, 7400, 2222, "9" * 64)
-    begin_journal(made, restored.index, 1, c.Refound("restore", me, 5, "new id", "", "key2", b"host", b"ca"),
-                  c.ClusterPause("/not/utf-8/\udcff", "first", 1, restored.index), [c.UserAdd("further")])
+    begin_journal(
+        made,
+        restored.index,
+        1,
+        c.Refound("restore", me, 5, "new id", "", "key2", b"host", b"ca"),
+        c.ClusterPause("/not/utf-8/\udcff", "first", 1, restored.index),
+        [c.UserAdd("further")],
+    )
     with closing(Journal(str(made.journal))) as journal:
         offline.replay(journal, restored.machine)
     settings = restored.machine.settings
@@ -110,9 +116,14 @@ def test_only_the_events_of_the_backup_are_dropped_and_in_steps(w, monkeypatch):
     assert w.events() == ["upload /ann/new 7"]
 
 
-@pytest.mark.parametrize(("paused_ms", "drop", "told", "runs"), [
-    (0, False, "may have run already", True), (0, True, "Skips the run", False),
-    (DAY_MS, True, "Starts the run", True)])
+@pytest.mark.parametrize(
+    ("paused_ms", "drop", "told", "runs"),
+    [
+        (0, False, "may have run already", True),
+        (0, True, "Skips the run", False),
+        (DAY_MS, True, "Starts the run", True),
+    ],
+)
 def test_a_scheduled_run_from_before_the_restore_can_be_skipped(w, paused_ms, drop, told, runs):
     w.rule(on=("schedule",), schedule="0 3 * * *")
     w.now_ms += DAY_MS

@@ -27,16 +27,23 @@ from tests.support.core.transfers_world import Indexed
 
 class Mixed(Indexed):
     def login_command(self, protocol, user="ann"):
-        fields = ("id-n1", self.machine.members.epoch("id-n1"), user, "192.0.2.1:5000", "password",
-                  self.machine.users.get(user).credential)
+        fields = (
+            "id-n1",
+            self.machine.members.epoch("id-n1"),
+            user,
+            "192.0.2.1:5000",
+            "password",
+            self.machine.users.get(user).credential,
+        )
         return c.Login(*fields) if protocol == "sftp" else ProtocolLogin(*fields, client="curl/8", protocol=protocol)
 
     def https(self, user="ann"):
         return self.ok(self.login_command("https", user))["session"]
 
     def admitted(self, user="ann"):
-        outcomes = {protocol: self.apply(self.login_command(protocol, user))
-                    for protocol in ("sftp", "https", "ftps", "ftp")}
+        outcomes = {
+            protocol: self.apply(self.login_command(protocol, user)) for protocol in ("sftp", "https", "ftps", "ftp")
+        }
         assert {one.rejection.text for one in outcomes.values() if one.rejection} == {"protocol not allowed"}
         return [protocol for protocol, outcome in outcomes.items() if outcome.rejection is None]
 
@@ -53,18 +60,27 @@ def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_
     w.do("add group other")
     w.do("join user ann", group="other")
     for option, own, first, second, allowed in (
-            ("", "", "", "", "sftp"), ("https", "", "", "", "https"), ("all", "", "", "", "sftp https ftps"),
-            ("", "all", "", "", "sftp https ftps"), ("ftps", "", "", "", "ftps"),
-            ("all", "https", "", "", "https"), ("", "", "", "https", "https"),
-            ("all", "all", "sftp", "", "sftp"), ("", "", "sftp,https", "https", "https"),
-            ("all", "https", "", "sftp", "")):
+        ("", "", "", "", "sftp"),
+        ("https", "", "", "", "https"),
+        ("all", "", "", "", "sftp https ftps"),
+        ("", "all", "", "", "sftp https ftps"),
+        ("ftps", "", "", "", "ftps"),
+        ("all", "https", "", "", "https"),
+        ("", "", "", "https", "https"),
+        ("all", "all", "sftp", "", "sftp"),
+        ("", "", "sftp,https", "https", "https"),
+        ("all", "https", "", "sftp", ""),
+    ):
         w.ok(c.ConfigSet("login.protocols", option))
         for holder, value in (("user ann", own), ("group all", first), ("group other", second)):
             w.do(f"set {holder}", protocols=value)
         assert w.admitted() == effective(w.machine, "ann", None)["protocols"] == allowed.split()
     for bad in ("ftp", "sftp,", "none"):
-        assert w.refused(change("set user ann", protocols=bad)) == w.refused(c.ConfigSet("login.protocols", bad)) == (
-            Code.INVALID)
+        assert (
+            w.refused(change("set user ann", protocols=bad))
+            == w.refused(c.ConfigSet("login.protocols", bad))
+            == (Code.INVALID)
+        )
 
 
 def test_below_level_11_the_field_is_rejected_as_by_the_released_program_and_is_never_proposed():
@@ -72,7 +88,8 @@ def test_below_level_11_the_field_is_rejected_as_by_the_released_program_and_is_
     w.rise(EXPECTED_FILES)
     assert w.apply(change("add group g", protocols="all")).rejection.text == (
         "a group has no 'protocols'; known are note, managers, max_sessions, max_upload_bytes, upload_rate, "
-        "download_rate, names, networks, hours, grants")
+        "download_rate, names, networks, hours, grants"
+    )
     for fields in ({"protocols": "all"}, {"template": {"protocols": "sftp"}}):
         with pytest.raises(Rejected, match="needs feature level 11"):
             for_level(Change("add", "directory", "d", fields), EXPECTED_FILES)
@@ -101,7 +118,11 @@ def test_every_record_of_a_session_has_its_protocol_regardless_of_pack_boundarie
 
     everything, last = found(), found(after_index=w.index - 3, kind="mkdir")
     assert [one["protocol"] for one in everything] == [
-        *(sessions.get(one["session"]) for one in everything[:-3]), "https", "sftp", None]
+        *(sessions.get(one["session"]) for one in everything[:-3]),
+        "https",
+        "sftp",
+        None,
+    ]
     while w.machine.audit.count - w.machine.audit.packed()[0] > 6:
         made = draft(AuditLog(w.machine._db, read), 2)
         chunks[chunk := sha256(made.data).digest()] = made.data

@@ -93,18 +93,23 @@ def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: 
         assert_same_without_cache(author.world, tmp_path, first)
 
 
-@pytest.mark.parametrize(("change", "code"), [
-    (lambda session: c.UserSet("ann", enabled=False), Code.DISABLED),
-    (lambda session: c.UserSet("ann", read_only=True), Code.READ_ONLY),
-    (lambda session: c.Logout(session, "closed"), Code.NO_SESSION),
-    (lambda session: c.Rename(session, path("d"), path("e")), Code.NOT_FOUND),
-    (lambda session: c.Rmdir(session, path("d")), Code.NOT_FOUND)])
+@pytest.mark.parametrize(
+    ("change", "code"),
+    [
+        (lambda session: c.UserSet("ann", enabled=False), Code.DISABLED),
+        (lambda session: c.UserSet("ann", read_only=True), Code.READ_ONLY),
+        (lambda session: c.Logout(session, "closed"), Code.NO_SESSION),
+        (lambda session: c.Rename(session, path("d"), path("e")), Code.NOT_FOUND),
+        (lambda session: c.Rmdir(session, path("d")), Code.NOT_FOUND),
+    ],
+)
 def test_a_change_applies_to_the_next_entry_of_the_same_batch(ready: Any, change: Any, code: Code) -> None:
     world, session = ready
     probe = c.BeginUpload(session, path("d/f"))
     commands = [probe, c.EndUpload(session, world.index + 1), change(session), probe]
     *before, last = world.machine.apply_batch(
-        [Entry(world.index + at, world.now_ms, c.Envelope(command)) for at, command in enumerate(commands, 1)])
+        [Entry(world.index + at, world.now_ms, c.Envelope(command)) for at, command in enumerate(commands, 1)]
+    )
     assert all(outcome.ok for outcome in before)
     assert last.rejection.code == code
 

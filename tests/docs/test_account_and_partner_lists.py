@@ -25,18 +25,23 @@ def section(page: str, title: str) -> str:
 
 
 def found_in_source(pattern: str, *packages: str) -> set[str]:
-    return {name for package in packages for path in (CHECKOUT / "raftmft" / package).glob("*.py")
-            for name in re.findall(pattern, path.read_text())}
+    return {
+        name
+        for package in packages
+        for path in (CHECKOUT / "raftmft" / package).glob("*.py")
+        for name in re.findall(pattern, path.read_text())
+    }
 
 
 LISTS: dict[tuple[str, str], Collection[str]] = {
-    ("getting-started/containers.md", "Environment variables"):
-        found_in_source(r'"(RAFTMFT_\w*[A-Z])"', "server/auto"),
+    ("getting-started/containers.md", "Environment variables"): found_in_source(r'"(RAFTMFT_\w*[A-Z])"', "server/auto"),
     ("accounts/users.md", "Protocols"): ALLOWABLE_PROTOCOLS,
     ("accounts/sharing.md", "Rights"): [*WORDS, *SETS],
-    ("accounts/import.md", "Restrictions that disable a user"):
-        found_in_source(r'\.(?:hold\(|restrictions\[|restrictions\.setdefault\()"([\w-]+)"',
-                        "features/accounts/importing", "cli/accounts/importing"),
+    ("accounts/import.md", "Restrictions that disable a user"): found_in_source(
+        r'\.(?:hold\(|restrictions\[|restrictions\.setdefault\()"([\w-]+)"',
+        "features/accounts/importing",
+        "cli/accounts/importing",
+    ),
     ("reference/accounts.md", "Blocked symbolic links"): REASONS,
     ("partners/file-api.md", "Your account"): _ME["properties"],
     ("partners/links.md", "Create a link from a script"): [field.name for field in fields(NewLink)],
@@ -52,8 +57,12 @@ def test_a_section_lists_every_declared_name(page: str, title: str) -> None:
 
 def test_the_file_api_lists_every_file_error_with_its_status() -> None:
     rows = re.findall(r"^\| ([\d, ]+) \| (.+?) \|", section("partners/file-api.md", "Errors"), re.MULTILINE)
-    listed = {(code, int(status)) for statuses, codes in rows
-              for status in statuses.split(",") for code in re.findall(r"\w+", codes)}
+    listed = {
+        (code, int(status))
+        for statuses, codes in rows
+        for status in statuses.split(",")
+        for code in re.findall(r"\w+", codes)
+    }
     assert not {(reason.replace(" ", "_"), status) for reason, status in _STATUSES.items() if reason != LOST} - listed
 
 

@@ -47,15 +47,22 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
         text += sections["Connection options"] if "#connection-options)" in text else ""
         text += sections["Output format"] if "#output-format)" in text else ""
         first_cells = " ".join(re.findall(r"^\| (`.*?) \|", text, re.MULTILINE))
-        accepted = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)
-                    if name.startswith("-")}
+        accepted = {
+            name
+            for parameter in command.params
+            for name in (*parameter.opts, *parameter.secondary_opts)
+            if name.startswith("-")
+        }
         assert set(re.findall(r"`(--?[a-z][a-z0-9-]*)", first_cells)) == accepted, words
 
 
 def test_the_lists_of_pages_are_complete(pages: dict[str, str]) -> None:
     lists = ("index.md", "internals/index.md", "reference/commands.md", "reference/api.md")
-    listed = {(contents.DOCS / name).parent.joinpath(link).resolve() for name in lists
-              for link in re.findall(r"\]\((.+?)\)", pages[name].rpartition(contents.MARKER)[2])}
+    listed = {
+        (contents.DOCS / name).parent.joinpath(link).resolve()
+        for name in lists
+        for link in re.findall(r"\]\((.+?)\)", pages[name].rpartition(contents.MARKER)[2])
+    }
     existing = {*contents.DOCS.rglob("*.md"), *(contents.CHECKOUT / "raftmft").rglob("DESIGN.md")}
     assert existing - listed == {contents.DOCS / "index.md"}, "add the page to the navigation in mkdocs.yml"
 
@@ -65,12 +72,15 @@ def test_every_exit_code_has_a_meaning() -> None:
     assert codes == list(exit_codes.MEANINGS) == [0, 1, 2, 3, 4, 5, 6, 130]
 
 
-@pytest.mark.parametrize(("plain", "markdown"), [
-    ("Run 'raftmft member list' for the member's name.", "Run `raftmft member list` for the member's name."),
-    ("Names such as *.csv,!tmp* (or --all).", "Names such as `*.csv,!tmp*` (or `--all`)."),
-    (r"A byte is written as \xNN; use - for a pipe.", r"A byte is written as `\xNN`; use `-` for a pipe."),
-    ("HOST or [HOST]:PORT, if 1 <= n", "HOST or `[HOST]:PORT`, if 1 &lt;= n"),
-])
+@pytest.mark.parametrize(
+    ("plain", "markdown"),
+    [
+        ("Run 'raftmft member list' for the member's name.", "Run `raftmft member list` for the member's name."),
+        ("Names such as *.csv,!tmp* (or --all).", "Names such as `*.csv,!tmp*` (or `--all`)."),
+        (r"A byte is written as \xNN; use - for a pipe.", r"A byte is written as `\xNN`; use `-` for a pipe."),
+        ("HOST or [HOST]:PORT, if 1 <= n", "HOST or `[HOST]:PORT`, if 1 &lt;= n"),
+    ],
+)
 def test_help_text_is_not_mistaken_for_markup(plain: str, markdown: str) -> None:
     assert markup.inline(plain) == markdown
 

@@ -25,36 +25,102 @@ from tests.support.manual.fences import CHECKOUT
 
 pytestmark = pytest.mark.slow
 
-CONNECTS = ("from raftmft.outbound", "from raftmft.node.egress", ".connect(", "sock_connect(", "open_tcp_stream(",
-            "create_connection(", "open_connection(", "urlopen(", "await connect(")
+CONNECTS = (
+    "from raftmft.outbound",
+    "from raftmft.node.egress",
+    ".connect(",
+    "sock_connect(",
+    "open_tcp_stream(",
+    "create_connection(",
+    "open_connection(",
+    "urlopen(",
+    "await connect(",
+)
 DESTINATIONS = {
-    "features/accounts": ["OpenID Connect"], "features/acme": ["ACME"], "features/as2": ["asynchronous receipts"],
-    "features/audit": ["syslog"], "features/backup": ["backup targets"], "features/connections": ["partners' servers"],
-    "features/mail": ["mail server", "OAuth"], "features/pulls": ["pull jobs"],
-    "features/rules": ["destinations", "scanners"], "features/share_links": ["mail server"],
-    "node/auth": ["LDAP", "OpenID Connect"], "protocols/ftp": ["active mode"], "repository": ["backup targets"],
-    "server/auto": ["Kubernetes"], "server/autoscaling": ["Kubernetes"], "server/doctor": ["doctor"],
-    "server/panel": ["OpenID Connect"], "traces.py": ["trace collector"], "features/gateways": ["gateways"],
+    "features/accounts": ["OpenID Connect"],
+    "features/acme": ["ACME"],
+    "features/as2": ["asynchronous receipts"],
+    "features/audit": ["syslog"],
+    "features/backup": ["backup targets"],
+    "features/connections": ["partners' servers"],
+    "features/mail": ["mail server", "OAuth"],
+    "features/pulls": ["pull jobs"],
+    "features/rules": ["destinations", "scanners"],
+    "features/share_links": ["mail server"],
+    "node/auth": ["LDAP", "OpenID Connect"],
+    "protocols/ftp": ["active mode"],
+    "repository": ["backup targets"],
+    "server/auto": ["Kubernetes"],
+    "server/autoscaling": ["Kubernetes"],
+    "server/doctor": ["doctor"],
+    "server/panel": ["OpenID Connect"],
+    "traces.py": ["trace collector"],
+    "features/gateways": ["gateways"],
 }
 """The manual's words for what each package connects to."""
-NO_OUTSIDE_DESTINATION = {"cli", "cluster", "gateway", "node/actions", "node/egress", "node/host", "node/runtime",
-                          "outbound", "server/offline", "transport", "worker"}
+NO_OUTSIDE_DESTINATION = {
+    "cli",
+    "cluster",
+    "gateway",
+    "node/actions",
+    "node/egress",
+    "node/host",
+    "node/runtime",
+    "outbound",
+    "server/offline",
+    "transport",
+    "worker",
+}
 """These are not part of a node, connect only within the cluster, or connect on behalf of other packages."""
 STORED_SECRETS = {
-    "features/accounts": ["one-time codes", "LDAP", "OpenID Connect"], "features/acme": ["ACME"],
-    "features/as2": ["AS2"], "features/audit": ["audit key", "syslog"], "features/backup": ["backup targets"],
-    "features/connections": ["connections"], "features/gateways": ["gateways"], "features/mail": ["mail server"],
-    "features/rules": ["rules", "PGP"], "features/share_links": ["unsent mail"], "node/auth": ["LDAP"],
-    "node/config": [], "node/listener": ["RSA key"], "server/admin": ["OpenID Connect"],
+    "features/accounts": ["one-time codes", "LDAP", "OpenID Connect"],
+    "features/acme": ["ACME"],
+    "features/as2": ["AS2"],
+    "features/audit": ["audit key", "syslog"],
+    "features/backup": ["backup targets"],
+    "features/connections": ["connections"],
+    "features/gateways": ["gateways"],
+    "features/mail": ["mail server"],
+    "features/rules": ["rules", "PGP"],
+    "features/share_links": ["unsent mail"],
+    "node/auth": ["LDAP"],
+    "node/config": [],
+    "node/listener": ["RSA key"],
+    "server/admin": ["OpenID Connect"],
     "server/panel": ["one-time codes"],
 }
 """The manual's words for the secrets that each package encrypts."""
-SUBJECTS = {"audit": "audit log", "backup": "backups", "expectations": "expected files", "fs": "files",
-            "identity": "accounts", "members": "cluster", "pulls": "pull jobs", "recalls": "files",
-            "renaming": "accounts", "restore": "backups", "revocation": "accounts", "web_accounts": "web accounts"}
+SUBJECTS = {
+    "audit": "audit log",
+    "backup": "backups",
+    "expectations": "expected files",
+    "fs": "files",
+    "identity": "accounts",
+    "members": "cluster",
+    "pulls": "pull jobs",
+    "recalls": "files",
+    "renaming": "accounts",
+    "restore": "backups",
+    "revocation": "accounts",
+    "web_accounts": "web accounts",
+}
 """The packages of core/ that have another name in the manual."""
-SETTINGS_OF_0_1 = {"name", "advertise", "listen", "sftp_port", "peer_port", "gossip_port", "admin_listen", "admin_port",
-                   "workers", "segment_mib", "drain_timeout_s", "log_level", "log_format", "log_file"}
+SETTINGS_OF_0_1 = {
+    "name",
+    "advertise",
+    "listen",
+    "sftp_port",
+    "peer_port",
+    "gossip_port",
+    "admin_listen",
+    "admin_port",
+    "workers",
+    "segment_mib",
+    "drain_timeout_s",
+    "log_level",
+    "log_format",
+    "log_file",
+}
 
 
 def section(page: str, title: str) -> str:
@@ -85,8 +151,11 @@ def sources(pattern: str) -> dict[tuple[str, ...], str]:
 
 def packages_with(*snippets: str) -> set[str]:
     code = {parts: text.replace("sqlite3.connect(", "") for parts, text in sources("**/*.py").items()}
-    return {"/".join(parts[:2]) if parts[0] in ("features", "node", "protocols", "server") else parts[0]
-            for parts, text in code.items() if any(snippet in text for snippet in snippets)}
+    return {
+        "/".join(parts[:2]) if parts[0] in ("features", "node", "protocols", "server") else parts[0]
+        for parts, text in code.items()
+        if any(snippet in text for snippet in snippets)
+    }
 
 
 def secret_fields(part: Any, field: str = "") -> Iterator[str]:
@@ -126,8 +195,11 @@ def test_the_names_that_metrics_reveal_are_listed() -> None:
 
 
 def test_the_counters_that_must_not_be_summed_are_listed() -> None:
-    counters = [item for feature in FEATURES
-                for item in {**feature.counters, **(feature.labeled.counters if feature.labeled else {})}.items()]
+    counters = [
+        item
+        for feature in FEATURES
+        for item in {**feature.counters, **(feature.labeled.counters if feature.labeled else {})}.items()
+    ]
     listed = section("operations/monitoring.md", "Prometheus and Grafana").split("Do not sum")[1].split("\n- ")[0]
     shared = {f"raftmft_{name}_total" for name, text in counters if "this node" not in text}
     assert spans(listed) == shared, 'the help of a counter that belongs to one node must say "this node"'
@@ -140,8 +212,11 @@ def test_the_settings_to_remove_before_a_rollback_are_listed() -> None:
 
 @pytest.mark.parametrize("level", range(RELEASE_0_4, CURRENT.newest + 1))
 def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> None:
-    packages = {command.__module__.split(".")[2] for command in by_wire_number(vars(commands).values()).values()
-                if command.feature_level == level}
+    packages = {
+        command.__module__.split(".")[2]
+        for command in by_wire_number(vars(commands).values()).values()
+        if command.feature_level == level
+    }
     rows = table(section("reference/feature-levels.md", f"Level {level}"), "Subject")
     assert {SUBJECTS.get(package, package) for package in packages} <= {subject.lower() for subject, _ in rows}
 
@@ -149,13 +224,15 @@ def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> No
 def test_every_section_of_the_document_is_listed_with_its_role() -> None:
     rows = table(section("operations/configuration.md", "Sections"), "Role")
     assert {name: role for names, _, role in rows for name in spans(names)} == {
-        name: "admin" if one.needs_admin else "operator" for name, one in SECTIONS.items()}
+        name: "admin" if one.needs_admin else "operator" for name, one in SECTIONS.items()
+    }
 
 
 def test_every_secret_field_of_the_document_is_listed() -> None:
     rows = table(section("operations/configuration.md", "Secrets"), "Secret fields")
     assert {(name, field) for names, fields in rows for name in spans(names) for field in spans(fields)} == {
-        (name, field) for name in SECTIONS for field in secret_fields(schema()["properties"][name])}
+        (name, field) for name in SECTIONS for field in secret_fields(schema()["properties"][name])
+    }
 
 
 def test_every_table_that_an_export_omits_is_listed() -> None:
@@ -165,16 +242,24 @@ def test_every_table_that_an_export_omits_is_listed() -> None:
 def test_every_command_with_a_preview_is_listed() -> None:
     rows = table(section("operations/cli.md", "Before anything is deleted"), "The preview shows")
     listed = [tuple(span.split()) for span in spans(*(row[0] for row in rows))]
-    assert {words for words in LEAVES if any(line[:len(words)] == words for line in listed)} == {
-        words for words, command in LEAVES.items() if isinstance(command, PreviewedCommand)}
+    assert {words for words in LEAVES if any(line[: len(words)] == words for line in listed)} == {
+        words for words, command in LEAVES.items() if isinstance(command, PreviewedCommand)
+    }
 
 
 def test_every_kind_of_problem_in_the_status_is_listed() -> None:
     """The node computes some kinds, so the panel's tables of them are searched too."""
-    in_node = {kind for text in sources("**/*.py").values() if "api.attention" in text
-               for kind in re.findall(r'\bEntry\(\s*"([\w-]+)"', text)}
-    in_panel = {kind for text in (sources("web/attention.js") | sources("web/features/*/pages.js")).values()
-                for kind in re.findall(r'([\w-]+)"?: \["(?:bad|warn)"', text)}
+    in_node = {
+        kind
+        for text in sources("**/*.py").values()
+        if "api.attention" in text
+        for kind in re.findall(r'\bEntry\(\s*"([\w-]+)"', text)
+    }
+    in_panel = {
+        kind
+        for text in (sources("web/attention.js") | sources("web/features/*/pages.js")).values()
+        for kind in re.findall(r'([\w-]+)"?: \["(?:bad|warn)"', text)
+    }
     not_in_status = {"pending-files", "user-quota", "folder-quota", "backups", "paused"}
     rows = table(section("reference/status.md", "Problems"), "Kind")
     assert spans(*(row[0] for row in rows)) == (in_node | in_panel) - not_in_status

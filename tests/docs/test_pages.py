@@ -73,28 +73,60 @@ class Hosts:
 
     def environment(self, name: str) -> dict[str, str]:
         """Returns the environment of a shell on that host, set up as in docs/getting-started/install.md."""
-        return {"RAFTMFT_DATA_DIR": str(self.data_dir(name)), "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
-                "INTERPRETER": sys.executable, "LISTEN": HOSTS[name],
-                "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/support/manual/fork_client.py"),
-                "SFTP_PORT": str(self.sftp),
-                "PORTS": f"--sftp-port {self.sftp} --peer-port {self.peer} --gossip-port {self.peer} "
-                         f"--admin-port {self.admin[name]}",
-                **{letter.upper(): address for letter, address in HOSTS.items()}}
+        return {
+            "RAFTMFT_DATA_DIR": str(self.data_dir(name)),
+            "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
+            "INTERPRETER": sys.executable,
+            "LISTEN": HOSTS[name],
+            "FORK_SOCKET": self._fork_socket,
+            "FORK_CLIENT": str(CHECKOUT / "tests/support/manual/fork_client.py"),
+            "SFTP_PORT": str(self.sftp),
+            "PORTS": f"--sftp-port {self.sftp} --peer-port {self.peer} --gossip-port {self.peer} "
+            f"--admin-port {self.admin[name]}",
+            **{letter.upper(): address for letter, address in HOSTS.items()},
+        }
 
     def terminal(self, name: str, **replaced: str) -> Terminal:
-        return Terminal(self.home, self.environment(name), absent=ABSENT, lasting=LASTING, replaced={
-            "2222": str(self.sftp), "127.0.0.1:7480": f"127.0.0.1:{self.admin[name]}", **replaced})
+        return Terminal(
+            self.home,
+            self.environment(name),
+            absent=ABSENT,
+            lasting=LASTING,
+            replaced={"2222": str(self.sftp), "127.0.0.1:7480": f"127.0.0.1:{self.admin[name]}", **replaced},
+        )
 
     def start(self) -> None:
-        make_cluster("files", [FirstMember(self.data_dir(name), Settings(
-            name, HOSTS[name], HOSTS[name], self.sftp, self.peer, self.peer, admin_port=self.admin[name], workers=1))
-            for name in self.names])
+        make_cluster(
+            "files",
+            [
+                FirstMember(
+                    self.data_dir(name),
+                    Settings(
+                        name,
+                        HOSTS[name],
+                        HOSTS[name],
+                        self.sftp,
+                        self.peer,
+                        self.peer,
+                        admin_port=self.admin[name],
+                        workers=1,
+                    ),
+                )
+                for name in self.names
+            ],
+        )
         popen = tiers.scaled(forked.popen, subprocess.Popen)
         for name in self.names:
             with open(self.folder / f"{name}.log", "ab") as log:
-                self._first_nodes.append(popen([*forked.RAFTMFT, "node", "--data-dir", self.data_dir(name)],
-                                               stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                               start_new_session=True))
+                self._first_nodes.append(
+                    popen(
+                        [*forked.RAFTMFT, "node", "--data-dir", self.data_dir(name)],
+                        stdin=subprocess.DEVNULL,
+                        stdout=log,
+                        stderr=log,
+                        start_new_session=True,
+                    )
+                )
         self.settle()
         client = Client(str(self.data_dir("a")), None)
         wait_for("the feature level", lambda: client.get("/api/v1/status")["feature_level"] == LEVELS[-1].number)
@@ -126,13 +158,17 @@ Members = Callable[[str], Hosts]
 def members(tmp_path: Path) -> Iterator[Members]:
     """Starts a cluster, as in `members("abc")`. Also creates the keys and the file that the pages use."""
     with ExitStack() as stack:
+
         def start(names: str) -> Hosts:
             hosts = Hosts(tmp_path, names, tiers.scaled(stack.enter_context(command_server()), ""))
             stack.callback(hosts.destroy)
             hosts.start()
             make_key = "ssh-keygen -q -t ed25519 -N '' -f"
-            hosts.run("a", f"{make_key} acme.key; {make_key} laptop.key; {make_key} users_ca; {make_key} id_ed25519\n"
-                           f"{make_key} old_host_key; head -c 3000000 /dev/urandom > report.csv")
+            hosts.run(
+                "a",
+                f"{make_key} acme.key; {make_key} laptop.key; {make_key} users_ca; {make_key} id_ed25519\n"
+                f"{make_key} old_host_key; head -c 3000000 /dev/urandom > report.csv",
+            )
             return hosts
 
         yield start
@@ -195,8 +231,9 @@ def test_tutorial(hosts: Hosts) -> None:
 
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
-    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}),
-            "docs/accounts/users.md")
+    run_all(
+        hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/accounts/users.md"
+    )
     hosts.run("a", "echo secret > secret.txt")
     for page in ("web-accounts", "links", "limits", "defaults"):
         run_all(hosts.terminal("a"), f"docs/accounts/{page}.md")
@@ -204,8 +241,14 @@ def test_users(hosts: Hosts) -> None:
 
 def test_partners(hosts: Hosts) -> None:
     hosts.run("a", "raftmft group add carriers; echo secret > secret.txt")
-    for page in ("accounts/sharing", "accounts/import", "recovery/retention", "automation/rules",
-                 "operations/configuration", "operations/panel"):
+    for page in (
+        "accounts/sharing",
+        "accounts/import",
+        "recovery/retention",
+        "automation/rules",
+        "operations/configuration",
+        "operations/panel",
+    ):
         run_all(hosts.terminal("a"), f"docs/{page}.md")
 
 
@@ -231,8 +274,18 @@ def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:
     for name in ("day1.xml", "notes.txt"):
         sftp_partner.put(f"out/{name}", name.encode(), mtime=1_700_000_000)
     hosts.run("a", f"raftmft config set rules.allowed_hosts {sftp_partner.address}")
-    run_all(hosts.terminal("a", **{"sftp://acme@sftp.bank.example": url, "bank_host_key.pub": host_key, "bank.key": key,
-                                   "--every 5m": "--every 5m --stable-for 0"}), "docs/automation/pull-jobs.md")
+    run_all(
+        hosts.terminal(
+            "a",
+            **{
+                "sftp://acme@sftp.bank.example": url,
+                "bank_host_key.pub": host_key,
+                "bank.key": key,
+                "--every 5m": "--every 5m --stable-for 0",
+            },
+        ),
+        "docs/automation/pull-jobs.md",
+    )
     assert sftp_partner.names() == ["out/notes.txt"]
     assert "day1.xml" in hosts.run("a", "raftmft file list /:statements")
 
@@ -241,20 +294,27 @@ def test_as2(hosts: Hosts, tmp_path: Path) -> None:
     steps = labelled_blocks("docs/operations/as2.md")
     client = Client(str(hosts.data_dir("a")), None)
     with running_peer(PYAS2LIB, tmp_path, "ACME") as peer:
-        hosts.run("a", f"cp {peer.certificate_file} acme.crt\n"
-                       f"raftmft config set rules.allowed_hosts {peer.url.split('/')[2]}\n"
-                       "openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=new -keyout new.key -out acme-new.crt 2>&1")
+        hosts.run(
+            "a",
+            f"cp {peer.certificate_file} acme.crt\n"
+            f"raftmft config set rules.allowed_hosts {peer.url.split('/')[2]}\n"
+            "openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=new -keyout new.key -out acme-new.crt 2>&1",
+        )
         terminal = hosts.terminal("a", **{"https://as2.example.com/receive": peer.url})
         terminal.run(steps.pop("identity"))
         peer.their_id, peer.their_certificate = "EXAMPLE", hosts.run("a", "cat main.crt")
         terminal.run(steps.pop("receive"))
         terminal.run(steps.pop("send"))
-        hosts.run("a", "raftmft user set acme --protocols all; raftmft user key add acme acme.key.pub\n"
-                       "raftmft folder grant to-acme --user acme --rights all\n"
-                       f"echo 'put main.crt to-acme/' | {SFTP} 2>&1")
+        hosts.run(
+            "a",
+            "raftmft user set acme --protocols all; raftmft user key add acme acme.key.pub\n"
+            "raftmft folder grant to-acme --user acme --rights all\n"
+            f"echo 'put main.crt to-acme/' | {SFTP} 2>&1",
+        )
         (message,) = wait_for("the receipt", lambda: client.get("/api/v1/as2/messages", state="confirmed")["messages"])
-    old, new = (hosts.run("a", f"openssl x509 -in {name}.crt -outform DER | sha256sum")[:8]
-                for name in ("acme", "acme-new"))
+    old, new = (
+        hosts.run("a", f"openssl x509 -in {name}.crt -outform DER | sha256sum")[:8] for name in ("acme", "acme-new")
+    )
     terminal = hosts.terminal("a", **{"1234": str(message["id"]), "9b20e6d4": old, "3fa81c07": new})
     for block in steps.values():
         terminal.run(block)
@@ -284,9 +344,14 @@ def test_clients(members: Members) -> None:
 def interrupt_an_upload(hosts: Hosts) -> None:
     """Starts uploading big.iso, and kills the client once part of the file has arrived."""
     (hosts.home / "big.iso").write_bytes(os.urandom(12_000_000))
-    with subprocess.Popen(["bash", "-c", f"{SFTP.replace('sftp ', 'exec sftp -l 4000 ', 1)} <<< 'put big.iso'"],
-                          cwd=hosts.home, env={**os.environ, **hosts.environment("a")}, start_new_session=True,
-                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
+    with subprocess.Popen(
+        ["bash", "-c", f"{SFTP.replace('sftp ', 'exec sftp -l 4000 ', 1)} <<< 'put big.iso'"],
+        cwd=hosts.home,
+        env={**os.environ, **hosts.environment("a")},
+        start_new_session=True,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ) as client:
         try:
             wait_for("some of the upload", lambda: "\n-rw" in hosts.run("b", f"echo 'ls -l big.iso' | {SFTP}"))
         finally:
@@ -305,8 +370,14 @@ def test_operate(members: Members) -> None:
     hosts = members("abcd")
     with_a_file_of_acme(hosts)
     wait_for("the end of earlier sessions", lambda: not sessions(hosts))
-    with subprocess.Popen(["bash", "-c", SFTP], cwd=hosts.home, env={**os.environ, **hosts.environment("a")},
-                          stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
+    with subprocess.Popen(
+        ["bash", "-c", SFTP],
+        cwd=hosts.home,
+        env={**os.environ, **hosts.environment("a")},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ) as client:
         try:
             (session,) = wait_for("the session", lambda: sessions(hosts))
             terminal = hosts.terminal("a", **{"4711": session, "/etc/ssh/ssh_host_rsa_key": "old_host_key"})
@@ -326,9 +397,18 @@ def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
     steps = labelled_blocks("docs/recovery/recover-cluster.md")
-    assert list(steps) == ["any host", "a member that serves", "the damaged host", "the empty host", "each survivor",
-                           "the best survivor", "the first new host", "any new host", "a new host",
-                           "the restored cluster"], "each is run below"
+    assert list(steps) == [
+        "any host",
+        "a member that serves",
+        "the damaged host",
+        "the empty host",
+        "each survivor",
+        "the best survivor",
+        "the first new host",
+        "any new host",
+        "a new host",
+        "the restored cluster",
+    ], "each is run below"
     backups = {block.label: block for block in shell_blocks("docs/recovery/backups.md")}
     a = hosts.terminal("a", **{"/mnt/backups/files": str(hosts.home / "mnt/backup")})
     a.run(steps["any host"])

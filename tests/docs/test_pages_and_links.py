@@ -44,7 +44,7 @@ def problem(words: list[str]) -> str | None:
             if None in found:
                 return f"there is no command {word}"
             if len(found) > 1:
-                return next(filter(None, (problem_of(c, words[at + 1:]) for c in found[:1] if c)), None)
+                return next(filter(None, (problem_of(c, words[at + 1 :]) for c in found[:1] if c)), None)
             command = found[0]  # type: ignore[assignment]
         else:
             return problem_of(command, words[at:])
@@ -91,8 +91,11 @@ def links(page: str) -> Iterator[tuple[Path, str]]:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_link_targets_and_anchors_exist(page: str) -> None:
-    broken = [f"{target}#{anchor}" for target, anchor in links(page)
-              if not target.exists() or (anchor and anchor not in anchors(target))]
+    broken = [
+        f"{target}#{anchor}"
+        for target, anchor in links(page)
+        if not target.exists() or (anchor and anchor not in anchors(target))
+    ]
     assert not broken, broken
 
 
@@ -150,8 +153,14 @@ def test_every_page_is_run_and_no_exception_is_stale() -> None:
 
 def test_guides_do_not_mention_feature_levels() -> None:
     """The guides describe the current version. What differs during an upgrade belongs on the upgrade page."""
-    allowed = ("docs/operations/upgrade.md", "docs/contract.md", "docs/surface.md", "docs/reference/",
-               "docs/develop.md", "docs/internals/")
+    allowed = (
+        "docs/operations/upgrade.md",
+        "docs/contract.md",
+        "docs/surface.md",
+        "docs/reference/",
+        "docs/develop.md",
+        "docs/internals/",
+    )
     guides = [page for page in PAGES if page.startswith(("docs/", "README.md")) and not page.startswith(allowed)]
     mention = re.compile(r"\bfeature\s+levels?\b|\blevels?\s+\d", re.IGNORECASE)
     found = [f"{page}: {text}" for page in guides for text in mention.findall((CHECKOUT / page).read_text())]

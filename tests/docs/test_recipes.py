@@ -24,9 +24,14 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def gpg():
     with TemporaryDirectory(ignore_cleanup_errors=True) as home:  # a short path, for the agent's socket
+
         def run(words, data=b""):
-            return subprocess.run(["gpg", "--homedir", home, "--batch", "--passphrase", "", *words.split()],
-                                  input=data, capture_output=True, check=True).stdout
+            return subprocess.run(
+                ["gpg", "--homedir", home, "--batch", "--passphrase", "", *words.split()],
+                input=data,
+                capture_output=True,
+                check=True,
+            ).stdout
 
         for name in ("ours", "bank"):
             run(f"--quick-generate-key {name} future-default default never")
@@ -54,11 +59,20 @@ class Reader:
         self.blocks = labelled_blocks("docs/automation/recipes.md")
         self.unused = set(self.blocks)
         host, port = node["sftp"].split(":")
-        self.terminal = Terminal(home, {"RAFTMFT_DATA_DIR": node["data_dir"]}, replaced={
-            "-P 2222": f"-P {port} -o UserKnownHostsFile={cluster.about['known_hosts']}", "files.example.com": host,
-            "sftp.bank.example": bank.address, "erp.example.com": erp.address, "our.key": str(bank.key),
-            "bank.pub": str(bank.host_key), "erp.pub": str(erp.host_key),
-            "0 23 *": f"0 {(datetime.now(UTC).hour + 12) % 24} *"})  # so that only the test closes the batch
+        self.terminal = Terminal(
+            home,
+            {"RAFTMFT_DATA_DIR": node["data_dir"]},
+            replaced={
+                "-P 2222": f"-P {port} -o UserKnownHostsFile={cluster.about['known_hosts']}",
+                "files.example.com": host,
+                "sftp.bank.example": bank.address,
+                "erp.example.com": erp.address,
+                "our.key": str(bank.key),
+                "bank.pub": str(bank.host_key),
+                "erp.pub": str(erp.host_key),
+                "0 23 *": f"0 {(datetime.now(UTC).hour + 12) % 24} *",
+            },
+        )  # so that only the test closes the batch
         self.shell(f"PATH={Path(sys.executable).parent}:$PATH; ssh-keygen -q -t ed25519 -N '' -f acme.key")
 
     def shell(self, script):

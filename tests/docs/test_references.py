@@ -17,8 +17,11 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("raftmft", "tests", "bench", "scripts", "docs", "deploy")
-FILES = [path for path in (*ROOT.glob("*"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*")))
-         if path.is_file() and "__pycache__" not in path.parts]
+FILES = [
+    path
+    for path in (*ROOT.glob("*"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*")))
+    if path.is_file() and "__pycache__" not in path.parts
+]
 ENDS: dict[str, list[Path]] = {}
 for file in FILES:
     for start in range(len(file.relative_to(ROOT).parts)):
@@ -53,8 +56,12 @@ def is_there(name: str, test: str | None) -> bool:
 
 
 def test_referenced_files_and_tests_exist() -> None:
-    lost = {f"{path.relative_to(ROOT)}: {match[0]}" for path in FILES
-            if path.suffix in (".py", ".md", ".cfg", ".service", "") and path.name != "LICENSE"
-            for text in texts(path) for match in NAME.finditer(text)
-            if not is_there(match[1], match[2])}
+    lost = {
+        f"{path.relative_to(ROOT)}: {match[0]}"
+        for path in FILES
+        if path.suffix in (".py", ".md", ".cfg", ".service", "") and path.name != "LICENSE"
+        for text in texts(path)
+        for match in NAME.finditer(text)
+        if not is_there(match[1], match[2])
+    }
     assert not lost

@@ -38,13 +38,17 @@ def test_lost_torn_and_stale_files_are_found(tmp_path):
     assert "not linearizable" in judge("pause", record, [], [], [], 5)["reasons"][0]
 
 
-@pytest.mark.parametrize(("kind", "record", "lost", "torn", "reasons"), [
-    ("rolling-restart", WELL, [], [], []),
-    ("kill-node", replace(WELL, failures=Counter(cut=2)), [], [], []),
-    ("rolling-restart", replace(WELL, failures=Counter(cut=2)), [], [], ["2 transfers failed"]),
-    ("kill-node", replace(WELL, ended=9), [], [], ["no upload was acknowledged for 6.0 s"]),
-    ("kill-node", replace(WELL, acknowledged=[]), [], [], ["no upload was acknowledged for 4.0 s"]),
-    ("kill-node", WELL, ["a"], ["b"], ["1 acknowledged file lost", "1 file partially visible"])])
+@pytest.mark.parametrize(
+    ("kind", "record", "lost", "torn", "reasons"),
+    [
+        ("rolling-restart", WELL, [], [], []),
+        ("kill-node", replace(WELL, failures=Counter(cut=2)), [], [], []),
+        ("rolling-restart", replace(WELL, failures=Counter(cut=2)), [], [], ["2 transfers failed"]),
+        ("kill-node", replace(WELL, ended=9), [], [], ["no upload was acknowledged for 6.0 s"]),
+        ("kill-node", replace(WELL, acknowledged=[]), [], [], ["no upload was acknowledged for 4.0 s"]),
+        ("kill-node", WELL, ["a"], ["b"], ["1 acknowledged file lost", "1 file partially visible"]),
+    ],
+)
 def test_a_drill_passes_only_if_there_is_no_reason_for_failure(kind, record, lost, torn, reasons):
     found = judge(kind, record, lost, torn, [], 5)
     assert (found["passed"], found["reasons"]) == (not reasons, reasons)
@@ -53,8 +57,16 @@ def test_a_drill_passes_only_if_there_is_no_reason_for_failure(kind, record, los
 def test_the_page_reports_a_failure_and_escapes_what_servers_said(tmp_path):
     drill = judge("disk-full", replace(WELL, failures=Counter(["<script>"])), [], [], [], 5)
     told = dict.fromkeys(("cluster", "began", "ended", "by", "program", "user", "rounds", "fault_s", "max_gap_s"), "x")
-    told |= {"passed": False, "stopped": "", "asked": [], "members": [], "audit": None, "rate": 4, "restore": None,
-             "drills": [drill | {"kind": "disk-full", "began": "x", "events": [], "read_back": True}]}
+    told |= {
+        "passed": False,
+        "stopped": "",
+        "asked": [],
+        "members": [],
+        "audit": None,
+        "rate": 4,
+        "restore": None,
+        "drills": [drill | {"kind": "disk-full", "began": "x", "events": [], "read_back": True}],
+    }
     page = report.write(told, tmp_path)
     assert "FAILED" in page.read_text() and "&lt;script&gt;" in page.read_text()
     assert json.loads(page.with_suffix(".json").read_text()) == told

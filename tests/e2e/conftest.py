@@ -18,9 +18,25 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 def gpg():
     """Runs gpg in a keyring with one key."""
     with TemporaryDirectory(ignore_cleanup_errors=True) as home:
+
         def run(words, data=b""):
-            return subprocess.run(["gpg", "--homedir", home, "--batch", "--pinentry-mode", "loopback", "--passphrase",
-                                   "", *words.split()], input=data, capture_output=True, check=True).stdout
+            return subprocess.run(
+                [
+                    "gpg",
+                    "--homedir",
+                    home,
+                    "--batch",
+                    "--pinentry-mode",
+                    "loopback",
+                    "--passphrase",
+                    "",
+                    *words.split(),
+                ],
+                input=data,
+                capture_output=True,
+                check=True,
+            ).stdout
+
         run("--quick-generate-key partner future-default default never")
         yield run
         subprocess.run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"], check=True)

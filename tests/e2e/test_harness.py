@@ -55,17 +55,22 @@ def test_settle_waits_for_a_worker_with_old_settings(lone) -> None:
 
 def test_timings_reach_constants_defaults_and_dataclasses(tmp_path) -> None:
     timings = {"node.chunks.reclaimer.SETTLE_S": 0.125, "raft.timing.Timing.stall_s": 0.25}
-    program = injection.prelude(tmp_path, timings) + """
+    program = (
+        injection.prelude(tmp_path, timings)
+        + """
 import inspect
 from raftmft.node.chunks import reclaimer
 from raftmft.raft.timing import Timing
 print(reclaimer.SETTLE_S, inspect.signature(reclaimer.Reclaimer).parameters["settle_s"].default, Timing().stall_s)
 """
+    )
     assert subprocess.check_output([sys.executable, "-c", program]).split() == [b"0.125", b"0.125", b"0.25"]
 
 
-@pytest.mark.parametrize(("path", "reason"), [
-    ("node.chunks.sweep.NO_SUCH_S", "there is no timing"), ("cluster.links.PING_PERIOD_S", "is read at import")])
+@pytest.mark.parametrize(
+    ("path", "reason"),
+    [("node.chunks.sweep.NO_SUCH_S", "there is no timing"), ("cluster.links.PING_PERIOD_S", "is read at import")],
+)
 def test_a_timing_that_would_have_no_effect_is_refused(tmp_path, path, reason) -> None:
     with pytest.raises(AssertionError, match=reason):
         injection.prelude(tmp_path, {path: 1.0})

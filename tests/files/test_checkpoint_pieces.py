@@ -91,6 +91,7 @@ def test_stored_bytes_and_manifests_are_bounded(play, step, times, limit):
         assert sender.stored() <= limit
         file = sender.cluster.world.machine.browser.file("/ann/f")
         assert (file.manifest.depth, file.digest) == (0, blake3(sender.model).hexdigest())
+
     play(scenario)
 
 
@@ -106,6 +107,7 @@ def test_resuming_and_writing_out_of_order_store_nothing_again(play):
             await sender.write(gap, DATA[gap : gap + 20_000])
         await sender.finish()
         assert sender.stored() <= 2
+
     play(scenario)
 
 
@@ -119,6 +121,7 @@ def test_a_partial_upload_from_an_earlier_level_becomes_the_first_piece(play):
         assert (old.depth, sender.partial().depth, sender.partial().id_list()[0]) == (0, IN_PIECES, old.ids)
         await sender.connect(0)
         await sender.finish()
+
     play(scenario)
 
 
@@ -129,6 +132,7 @@ def test_a_sync_publishes_one_chunk_and_keeps_the_digest(play):
         await sender.write(3000, b"more")
         await sender.finish()
         assert sender.cluster.world.machine.browser.file("/ann/f").digest == blake3(sender.model).hexdigest()
+
     play(scenario)
 
 
@@ -141,6 +145,7 @@ def test_pieces_in_the_wrong_order_are_never_published(play):
         client = await sender.cluster.login("ann", 1)
         with pytest.raises(Status, match="upload the whole file again"):
             await client.close_handle(await client.open_file("f", RESUME))
+
     play(scenario)
 
 
@@ -172,6 +177,7 @@ def test_rewrites_truncations_evictions_and_resumes_keep_the_content(play, seed)
                 await sender.tick()
             assert await sender.upload.read(near_end - 1, CHUNK_SIZE) == sender.model[near_end - 1 :]
         await sender.finish()
+
     play(scenario)
 
 

@@ -37,6 +37,7 @@ def test_commit_publishes_suspend_keeps_a_partial_upload_and_abort_keeps_nothing
         assert await content(files, b"suspended") == b"two more"
         results = [result for _, result, _ in node.connections.traffic._untold]
         assert results == ["ok", "interrupted", "interrupted", "ok", "ok"]
+
     run(tmp_path, test)
 
 
@@ -46,6 +47,7 @@ def test_entries_yields_every_name_of_a_directory_with_several_batches(tmp_path:
         for name in names:
             await files.mkdir(name)
         assert [name async for name, _ in files.entries(b"")] == names
+
     run(tmp_path, test)
 
 
@@ -59,6 +61,7 @@ def test_the_fast_and_the_waiting_paths_count_each_byte_once(tmp_path: Path) -> 
         assert files.try_read(download, 2, 100) == [b"345678"]
         assert files.try_read(download, 8, 100) == []
         assert (node.connections.traffic.bytes_in, node.connections.traffic.bytes_out) == (8, 8)
+
     run(tmp_path, test)
 
 
@@ -71,4 +74,5 @@ def test_the_fast_paths_move_nothing_under_a_bandwidth_limit(tmp_path: Path) -> 
         node.connections.pacer.limited = {(files.user.id, direction): "anna" for direction in (UP, DOWN)}
         assert files.try_read(download, 0, 4) is None and not files.try_write(upload, 5, memoryview(b"y"))
         assert files.attrs_of(upload).size == 5
+
     run(tmp_path, test)

@@ -23,10 +23,17 @@ pytestmark = pytest.mark.slow
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
 STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]
-ALWAYS_SUCCEED = [(s.lftp, "sftp", "OpenSSH"), (s.curl, "sftp", "libssh2"), (s.ftp_append, "ftps", ""),
-                  (s.filezilla, "ftps", "FileZilla")]
-RESUMERS = ALWAYS_SUCCEED + [(send, "sftp", "") for send in (
-    s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)] + [(s.reput, "sftp", "OpenSSH")]
+ALWAYS_SUCCEED = [
+    (s.lftp, "sftp", "OpenSSH"),
+    (s.curl, "sftp", "libssh2"),
+    (s.ftp_append, "ftps", ""),
+    (s.filezilla, "ftps", "FileZilla"),
+]
+RESUMERS = (
+    ALWAYS_SUCCEED
+    + [(send, "sftp", "") for send in (s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)]
+    + [(s.reput, "sftp", "OpenSSH")]
+)
 OLD, NEW, PATH = b"o" * 2000, b"n" * 3000, b"in/a"
 SHARED, SENDER = b"f/a", {"software": "OpenSSH"}
 
@@ -41,7 +48,9 @@ def run(tmp_path, monkeypatch):
                 await test(world)
             finally:
                 await world.close()
+
         asyncio.run(main())
+
     return running
 
 
@@ -105,6 +114,7 @@ def test_a_successful_overwrite_leaves_the_new_content_and_a_failed_one_the_old(
             except Exception as error:
                 error.add_note(f"replay with RAFTMFT_SENDER_SEEDS={seed}:{seed + 1}")
                 raise
+
     run(test, has_rule=has_rule)
 
 
@@ -133,6 +143,7 @@ def test_after_an_interrupted_overwrite_resumes_start_over_and_appends_append(ru
             with pytest.raises(CannotResume):
                 await s.reput(files, PATH, NEW)
         assert await world.content(PATH) == OLD + b"line"
+
     run(test)
 
 
@@ -150,6 +161,7 @@ def test_an_overwrite_that_did_not_truncate_or_was_overtaken_cannot_be_resumed(r
                     with pytest.raises(CannotResume):
                         await send(files, path, NEW)
             assert await world.content(path) == OLD
+
     run(test)
 
 
@@ -169,6 +181,7 @@ def test_the_size_is_hidden_only_once_the_writer_has_gone(run):
         assert await s.listing(filezilla) == {b"a": len(OLD), b"partial": 1499}
         await interrupt(world, protocol="ftps", software="FileZilla")
         assert await s.listing(filezilla) == {b"a": None, b"partial": 1499}
+
     run(test)
 
 
@@ -196,6 +209,7 @@ def test_a_login_sees_either_the_resume_offset_or_the_old_content_but_never_both
         assert (await other.stat("in/a")).size == len(OLD) and await other.read_all("in/a") == OLD
         with pytest.raises(FILE_ERRORS, match="was told the progress"):
             await one.open_read(PATH)
+
     run(test)
 
 
@@ -212,6 +226,7 @@ def test_openssh_resumes_from_any_offset_without_truncating_a_read_or_the_old_fi
             assert await world.content(PATH) == OLD
             await s.reput(files, PATH, NEW)
             assert await world.sftp_of(files).read_all("in/a") == NEW
+
     run(test)
 
 
@@ -238,6 +253,7 @@ def test_scp_can_replace_a_file_after_seeing_a_resume_offset_but_an_in_place_edi
         await sftp.fsetstat(handle, FileAttrs(size=500))
         await sftp.close_handle(handle)
         assert (await world.content(PATH), await stated(files), unfinished(world)) == (b"y" * 500, 500, [])
+
     run(test)
 
 
@@ -248,6 +264,7 @@ def test_other_users_can_append_after_an_unfinished_overwrite_is_discarded(run):
         await discard(world)
         await s.reput(await world.connect(user="bob"), SHARED, OLD + b"line")
         assert await world.content(SHARED) == OLD + b"line"
+
     run(test)
 
 
@@ -299,8 +316,17 @@ async def assert_true_size_and_no_resume(world, client):
     assert await world.content(SHARED) == OLD
 
 
-@pytest.mark.parametrize("other", [{"host": "192.0.2.11"}, {"software": "SSH-2.0-OpenSSH_9.3"}, {"user": "bob"},
-                                   {"software": "paramiko"}, {"protocol": "ftps"}], ids=str)
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"host": "192.0.2.11"},
+        {"software": "SSH-2.0-OpenSSH_9.3"},
+        {"user": "bob"},
+        {"software": "paramiko"},
+        {"protocol": "ftps"},
+    ],
+    ids=str,
+)
 def test_anyone_but_the_sender_gets_the_true_size_and_can_append_but_not_resume(run, other):
     async def test(world):
         share(world)
@@ -312,6 +338,7 @@ def test_anyone_but_the_sender_gets_the_true_size_and_can_append_but_not_resume(
         async with world.session(**SENDER | other) as files:
             await s.put(files, SHARED, NEW)
             await s.reput(files, SHARED, NEW + b"grown")
+
     run(test)
 
 
@@ -329,6 +356,7 @@ def test_resumes_stay_refused_after_the_sender_view_ends(run, end, software, ans
         if answer:
             with pytest.raises(FILE_ERRORS, match="upload the whole file again"):
                 await late.open_write(SHARED, APPEND)
+
     run(test)
 
 
@@ -344,6 +372,7 @@ def test_a_file_that_takes_the_name_of_a_partial_upload_is_not_continued(run, ta
         await world.cut(files, how)
         await take_name(world)
         await assert_true_size_and_no_resume(world, SENDER)
+
     run(test)
 
 
@@ -356,6 +385,7 @@ def test_a_sender_does_not_continue_the_bytes_of_a_later_sender(run, old):
             await s.reput(await world.connect(**SENDER), PATH, b"x" * 3000)
         await s.reput(await world.connect(host="192.0.2.2", **SENDER), PATH, NEW)
         assert await world.content(PATH) == NEW
+
     run(test)
 
 
@@ -380,6 +410,7 @@ def test_only_the_current_sessions_of_the_sender_see_a_file_that_a_rule_has_take
         await world.leave(sender)
         with pytest.raises(FILE_ERRORS):
             await later.stat(b"f/a")
+
     run(test, has_rule=True)
 
 
@@ -402,6 +433,7 @@ def test_lftp_resumes_an_overwrite_where_it_was_cut_although_it_closes_too_early
             assert await s.stat_size(files, PATH) == buffer_end - 1
             await s.lftp(files, PATH, new)
         assert await world.content(PATH) == new
+
     run(test)
 
 
@@ -417,4 +449,5 @@ def test_an_overwrite_keeps_its_progress_only_if_that_fits_beside_the_old_file(r
             assert await s.stat_size(files, PATH) == progress
             await s.lftp(files, PATH, NEW)
         assert await world.content(PATH) == NEW
+
     run(test)

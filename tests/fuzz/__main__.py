@@ -33,12 +33,15 @@ class Result(NamedTuple):
 def main() -> int:
     """0 if nothing was found; 1 if something was."""
     parser = argparse.ArgumentParser(
-        prog="scripts/fuzz", formatter_class=argparse.RawDescriptionHelpFormatter,
+        prog="scripts/fuzz",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
         description="Fuzzes every decoder of raftmft with atheris.",
-        epilog="targets:\n" + "\n".join(f"  {name:10}{target.about}" for name, target in TARGETS.items()) +
-               "\n  node      a running node: hostile inputs on all its ports (--inputs), and what it keeps of them"
-               f"\n\nWhat was kept of a run stands in {FOLDER}/TARGET and the next one goes on from it.\n"
-               "Run one input again: ./scripts/fuzz TARGET --input FILE")
+        epilog="targets:\n"
+        + "\n".join(f"  {name:10}{target.about}" for name, target in TARGETS.items())
+        + "\n  node      a running node: hostile inputs on all its ports (--inputs), and what it keeps of them"
+        f"\n\nWhat was kept of a run stands in {FOLDER}/TARGET and the next one goes on from it.\n"
+        "Run one input again: ./scripts/fuzz TARGET --input FILE",
+    )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="all if none is named")
     parser.add_argument("--seconds", type=int, default=600, help="for each target")
     parser.add_argument("--jobs", type=int, default=1, help="targets at once")
@@ -58,8 +61,11 @@ def main() -> int:
     with ThreadPoolExecutor(options.jobs) as pool:
         results = []
         for result in pool.map(lambda name: fuzz(name, options.seconds), names):
-            print(f"{result.name:10}{result.inputs:>12,} inputs  {result.coverage:>5} branches  {result.corpus:>5} kept"
-                  f"  {result.growth}  found: {', '.join(result.found) or 'nothing'}", flush=True)
+            print(
+                f"{result.name:10}{result.inputs:>12,} inputs  {result.coverage:>5} branches  {result.corpus:>5} kept"
+                f"  {result.growth}  found: {', '.join(result.found) or 'nothing'}",
+                flush=True,
+            )
             results.append(result)
     if any(result.found for result in results):
         print(f"\nthe inputs, and the traceback beside each, stand in {FOLDER}/TARGET/found")
@@ -83,8 +89,10 @@ def attack(inputs: int) -> int:
         print(f"{kind:8}{count:>8,} inputs  {siege.cut[kind]:>6} cut off  {siege.unanswered[kind]:>5} left unanswered")
     for name, (mib, fds) in before.items():
         now = after.get(name)
-        print(f"{name}: {mib:.0f} MiB and {fds} descriptors before, " + (
-            f"{now.mib:.0f} MiB and {now.fds} after" if now else "ended"))
+        print(
+            f"{name}: {mib:.0f} MiB and {fds} descriptors before, "
+            + (f"{now.mib:.0f} MiB and {now.fds} after" if now else "ended")
+        )
     over = node.grown(before, after)
     print("\n".join(over) or "it serves, within the limits")
     return int(bool(over))
@@ -110,12 +118,16 @@ def fuzz(name: str, seconds: int) -> Result:
     growth = json.loads(again.stdout)
     before, after = growth["before"], growth["after"]
     if after["mib"] > min(before["mib"] * MAX_GROWTH, before["mib"] + MAX_GROWTH_MIB) or (
-            after["fds"] > before["fds"] + MAX_MORE_FDS):
+        after["fds"] > before["fds"] + MAX_MORE_FDS
+    ):
         kinds.append("growth")
-    told = (f"{before['mib']:.0f} -> {after['mib']:.0f} MiB, {before['fds']:.0f} -> {after['fds']:.0f} fds in "
-            f"{growth['inputs']:,} more")
-    return Result(name, int(inputs[1]) if inputs else 0, int(cover[-1]) if cover else 0, len(list(corpus.iterdir())),
-                  told, kinds)
+    told = (
+        f"{before['mib']:.0f} -> {after['mib']:.0f} MiB, {before['fds']:.0f} -> {after['fds']:.0f} fds in "
+        f"{growth['inputs']:,} more"
+    )
+    return Result(
+        name, int(inputs[1]) if inputs else 0, int(cover[-1]) if cover else 0, len(list(corpus.iterdir())), told, kinds
+    )
 
 
 if __name__ == "__main__":

@@ -44,10 +44,18 @@ def run_message(data: bytes) -> None:
 
 def message_seeds() -> list[bytes]:
     names = ["name*0*=utf-8''%C3%A4; name*1=b", 'name="=?utf-8?b?w6Q=?= =?big5?q?=F6?="', r'name="C:\a\b"']
-    parts = [part(b"a=\r\nb \n\xff" * 12, encoding, f"text/plain; {name}")
-             for encoding, name in zip(("8bit", "base64", "quoted-printable"), names, strict=True)]
-    entities = [*parts, multipart("related", parts[0]), signed(parts[0]), signed(parts[1], newline=b"\n"),
-                opaque(parts[0]), compressed(parts[2], "base64")]
+    parts = [
+        part(b"a=\r\nb \n\xff" * 12, encoding, f"text/plain; {name}")
+        for encoding, name in zip(("8bit", "base64", "quoted-printable"), names, strict=True)
+    ]
+    entities = [
+        *parts,
+        multipart("related", parts[0]),
+        signed(parts[0]),
+        signed(parts[1], newline=b"\n"),
+        opaque(parts[0]),
+        compressed(parts[2], "base64"),
+    ]
     return [for_choice(choice, entity) for choice in range(len(WRAPPERS)) for entity in entities]
 
 
@@ -64,10 +72,15 @@ def run_mdn(data: bytes) -> None:
 
 
 def mdn_seeds() -> list[bytes]:
-    mdns = [build_mdn(ADDRESS, signer, **fields).to_bytes() for signer in (None, key_pair("receiver"))
-            for fields in ({"mic": MIC}, {"warning": "duplicate-document"}, {"error": "decryption-failed"})]
+    mdns = [
+        build_mdn(ADDRESS, signer, **fields).to_bytes()
+        for signer in (None, key_pair("receiver"))
+        for fields in ({"mic": MIC}, {"warning": "duplicate-document"}, {"error": "decryption-failed"})
+    ]
     return [*mdns, format_head(write(b"", protection())[0].headers)]
 
 
-TARGETS = (Target("as2", "the MIME layers of an AS2 message", run_message, message_seeds),
-           Target("mdn", "the headers of an AS2 message, and its receipt (MDN)", run_mdn, mdn_seeds))
+TARGETS = (
+    Target("as2", "the MIME layers of an AS2 message", run_message, message_seeds),
+    Target("mdn", "the headers of an AS2 message, and its receipt (MDN)", run_mdn, mdn_seeds),
+)

@@ -21,8 +21,13 @@ def _authorization(data: bytes) -> None:
 
 
 def _seeds() -> list[bytes]:
-    return [b"Basic YW5uOnB3", f"Bearer {KEY}".encode(), f"ann:{KEY}".encode(), f"{KEY}:".encode(),
-            b"j\xf6rg:p\xc3\xa4"]
+    return [
+        b"Basic YW5uOnB3",
+        f"Bearer {KEY}".encode(),
+        f"ann:{KEY}".encode(),
+        f"{KEY}:".encode(),
+        b"j\xf6rg:p\xc3\xa4",
+    ]
 
 
 TARGETS = [Target("authorization", "the Authorization header of an HTTPS request", _authorization, _seeds)]

@@ -21,10 +21,13 @@ from tests.support.as2 import cms
 CONTENT = b"ISA*00*~\r\n" * 60
 DECODERS = (lambda: Decryptor([_key_pair()], allow_legacy=True), lambda: Decompressor(1 << 20), OpaqueReader)
 STRUCTURES = (
-    decode_attributes, decode_octets, lambda data: str(CertificateId.decode(data)),
+    decode_attributes,
+    decode_octets,
+    lambda data: str(CertificateId.decode(data)),
     lambda data: Algorithm.decode(data).cipher_parameters(),
     lambda data: Algorithm.decode(data).padding_digests("RSASSA_PSS_params", DIGESTS["sha1"]),
-    lambda data: Algorithm.decode(data).padding_digests("RSAES_OAEP_params", DIGESTS["sha1"]))
+    lambda data: Algorithm.decode(data).padding_digests("RSAES_OAEP_params", DIGESTS["sha1"]),
+)
 
 
 @cache
@@ -66,18 +69,27 @@ def _indefinite(element: bytes) -> bytes:
 
 
 def seeds() -> Sequence[bytes]:
-    envelopes = [cms.encrypted(CONTENT[:40], _key_pair(), cipher, oaep)
-                 for cipher, oaep in (("aes256-cbc", False), ("aes128-gcm", True), ("3des-cbc", False))]
+    envelopes = [
+        cms.encrypted(CONTENT[:40], _key_pair(), cipher, oaep)
+        for cipher, oaep in (("aes256-cbc", False), ("aes128-gcm", True), ("3des-cbc", False))
+    ]
     compressed, signature = cms.compressed(CONTENT), cms.signed(CONTENT, _key_pair())
     signer = cms.children(cms.children(cms.fields_of(signature)[-1])[0])
     digest = Algorithm(DIGESTS["sha256"].oid).encode()
     mask = Algorithm("1.2.840.113549.1.1.8", digest).encode()
     parameters = ber.element(ber.SEQUENCE, ber.element(ber.CONTEXT_0, digest), ber.element(ber.CONTEXT_1, mask))
-    groups = (envelopes, [compressed, cms.with_string(compressed, cms.fragments(zlib.compress(CONTENT), 9))],
-              [signature, cms.with_string(signature, cms.fragments(CONTENT, 256))],
-              [signer[1], bytes([ber.SET]) + signer[3][1:], Algorithm(RSA_PSS, parameters).encode()])
-    return [for_choice(choice, data) for choice, group in enumerate(groups)
-            for message in group for data in (message, _indefinite(message))]
+    groups = (
+        envelopes,
+        [compressed, cms.with_string(compressed, cms.fragments(zlib.compress(CONTENT), 9))],
+        [signature, cms.with_string(signature, cms.fragments(CONTENT, 256))],
+        [signer[1], bytes([ber.SET]) + signer[3][1:], Algorithm(RSA_PSS, parameters).encode()],
+    )
+    return [
+        for_choice(choice, data)
+        for choice, group in enumerate(groups)
+        for message in group
+        for data in (message, _indefinite(message))
+    ]
 
 
 TARGETS = (Target("cms", "the envelopes, compression and signatures of AS2", run, seeds),)

@@ -57,8 +57,11 @@ def command_seeds() -> Sequence[bytes]:
 def run_token(data: bytes) -> None:
     """ConfigError of one line for what is no token, be its checksum right (first byte odd) or not."""
     choice, body = chosen(data, 2)
-    text = token.PREFIX + token.base64.urlsafe_b64encode(body + token._checksum(body)).decode().rstrip("=") if choice \
+    text = (
+        token.PREFIX + token.base64.urlsafe_b64encode(body + token._checksum(body)).decode().rstrip("=")
+        if choice
         else body.decode("latin-1")
+    )
     found = refused(lambda: token.decode_token(text), ConfigError)
     if found is not None:
         comes_back(found, token.encode_token, token.decode_token)
@@ -84,8 +87,10 @@ def run_gateway_token(data: bytes) -> None:
 def gateway_token_seeds() -> Sequence[bytes]:
     """One token, as text and as the body within."""
     fields = ["dmz1", bytes(32), b"certificate"]
-    return [for_choice(0, gateway_token.encode(gateway_token.GatewayToken(*fields)).encode()),
-            for_choice(1, token.msgpack.packb(fields))]
+    return [
+        for_choice(0, gateway_token.encode(gateway_token.GatewayToken(*fields)).encode()),
+        for_choice(1, token.msgpack.packb(fields)),
+    ]
 
 
 def run_imports(data: bytes) -> None:
@@ -96,8 +101,11 @@ def run_imports(data: bytes) -> None:
 
 def import_seeds() -> Sequence[bytes]:
     """A directory and a file."""
-    return [imports.encode([imports.SentEntry(b"a", 0, 0o755, 1, 2, "s"),
-                            imports.SentEntry(b"a/b", 1, 0o644, 1, 2, "s", content=b"x")])]
+    return [
+        imports.encode(
+            [imports.SentEntry(b"a", 0, 0o755, 1, 2, "s"), imports.SentEntry(b"a/b", 1, 0o644, 1, 2, "s", content=b"x")]
+        )
+    ]
 
 
 def run_leases(data: bytes) -> None:
@@ -121,10 +129,20 @@ def run_gateway_link(data: bytes) -> None:
 
 def gateway_link_seeds() -> Sequence[bytes]:
     """One message of each kind."""
-    return [gateway.encode(message) for message in (
-        gateway.Hello(b"s"), gateway.Report("1", ("a",), 1, 2, {"sftp": 22}), gateway.Welcome("c", "m", "a"),
-        gateway.Open(bytes(16), "ftps", "192.0.2.1", 1, 2, bytes(16), worker=1), gateway.Rules(1, 2, ("10.0.0.0/8",)),
-        gateway.Offer({"sftp": 0}), gateway.Decline(b"t"), gateway.Goodbye("why"), gateway.Lost(("a:1",)))]
+    return [
+        gateway.encode(message)
+        for message in (
+            gateway.Hello(b"s"),
+            gateway.Report("1", ("a",), 1, 2, {"sftp": 22}),
+            gateway.Welcome("c", "m", "a"),
+            gateway.Open(bytes(16), "ftps", "192.0.2.1", 1, 2, bytes(16), worker=1),
+            gateway.Rules(1, 2, ("10.0.0.0/8",)),
+            gateway.Offer({"sftp": 0}),
+            gateway.Decline(b"t"),
+            gateway.Goodbye("why"),
+            gateway.Lost(("a:1",)),
+        )
+    ]
 
 
 TARGETS = [

@@ -60,10 +60,21 @@ def preface_seeds() -> Sequence[bytes]:
     whole = preface.encode_preface(KEY, SAMPLE)
     four = V2_SIGNATURE + b"\x21\x11\x00\x0c" + bytes([192, 0, 2, 7, 10, 0, 0, 1, 0xC3, 0x66, 0, 22])
     six = V2_SIGNATURE + b"\x21\x21\x00\x24" + bytes(32) + b"\xc3\x66\x00\x16"
-    return [for_choice(0, whole), for_choice(1, whole[preface.HEAD_SIZE : -preface.MAC_SIZE]),
-            *(for_choice(2, header + b"SSH-2.0-x\r\n") for header in (
-                b"PROXY TCP4 192.0.2.7 10.0.0.1 50022 22\r\n", b"PROXY TCP6 2001:db8::7 ::1 50022 22\r\n",
-                b"PROXY UNKNOWN\r\n", four, six, V2_SIGNATURE + b"\x20\x00\x00\x00"))]
+    return [
+        for_choice(0, whole),
+        for_choice(1, whole[preface.HEAD_SIZE : -preface.MAC_SIZE]),
+        *(
+            for_choice(2, header + b"SSH-2.0-x\r\n")
+            for header in (
+                b"PROXY TCP4 192.0.2.7 10.0.0.1 50022 22\r\n",
+                b"PROXY TCP6 2001:db8::7 ::1 50022 22\r\n",
+                b"PROXY UNKNOWN\r\n",
+                four,
+                six,
+                V2_SIGNATURE + b"\x20\x00\x00\x00",
+            )
+        ),
+    ]
 
 
 def _codecs() -> tuple[GossipCodec, GossipCodec]:
@@ -78,7 +89,7 @@ def _codecs() -> tuple[GossipCodec, GossipCodec]:
 
 
 A, B = _codecs()
-A_BODY = msgpack.unpackb(A.encode("b", Message(Kind.PING, 7, ""))[gossip._HEAD:])
+A_BODY = msgpack.unpackb(A.encode("b", Message(Kind.PING, 7, ""))[gossip._HEAD :])
 
 
 def run_gossip(data: bytes) -> None:
@@ -106,7 +117,7 @@ def gossip_seeds() -> Sequence[bytes]:
     found = []
     for message in (Message(Kind.PING, 7, "b", rumours), Message(Kind.PING_REQUEST, 8, "c", rumours)):
         datagram = A.encode("b", message)
-        body = datagram[gossip._HEAD:]
+        body = datagram[gossip._HEAD :]
         said = b"".join(msgpack.packb(value) for value in msgpack.unpackb(body)[7:])
         found += [for_choice(0, datagram), for_choice(1, body), for_choice(2, said)]
     return found
@@ -114,6 +125,7 @@ def gossip_seeds() -> Sequence[bytes]:
 
 TARGETS = [
     Target("preface", "relay prefaces, with a valid MAC and without, and PROXY headers", run_preface, preface_seeds),
-    Target("gossip", "gossip datagrams, with a valid MAC and without, and of a believed member", run_gossip,
-           gossip_seeds),
+    Target(
+        "gossip", "gossip datagrams, with a valid MAC and without, and of a believed member", run_gossip, gossip_seeds
+    ),
 ]

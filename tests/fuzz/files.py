@@ -81,8 +81,13 @@ def _snapshot_of_block(block: bytes) -> None:
 def _snapshot(block: bytes, raw_bytes: int) -> bytes:
     header = Snapshot(5, 1, b"", raw_bytes, ((len(block), snapshots.digest(block)),)).header()
     footer = struct.pack("<QII", snapshots.HEAD_BYTES + len(block), len(header), zlib.crc32(header))
-    return (snapshots._HEAD.pack(snapshots.MAGIC, snapshots.VERSION) + block + header + footer
-            + struct.pack("<I", zlib.crc32(footer)))
+    return (
+        snapshots._HEAD.pack(snapshots.MAGIC, snapshots.VERSION)
+        + block
+        + header
+        + footer
+        + struct.pack("<I", zlib.crc32(footer))
+    )
 
 
 def _hint(body: bytes) -> None:
@@ -130,13 +135,20 @@ def _folder() -> tempfile.TemporaryDirectory[str]:
 
 def seeds() -> Sequence[bytes]:
     """A file of each kind, and the insides of those with a checksum."""
+
     def entry(index: int, term: int, command: bytes) -> bytes:
         return segment.ENTRY_HEAD.pack(segment.ENTRY, 16 + len(command), index, term) + command
 
     cut = segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, 2)
     commit = segment.INDEX_RECORD.pack(segment.COMMIT, 8, 2)
-    records = (segment.hard_state(1, "m") + entry(1, 1, Configuration(("a", "b")).encode()) + entry(2, 1, b"\0x")
-               + cut + entry(2, 2, b"\0y") + commit)
+    records = (
+        segment.hard_state(1, "m")
+        + entry(1, 1, Configuration(("a", "b")).encode())
+        + entry(2, 1, b"\0x")
+        + cut
+        + entry(2, 2, b"\0y")
+        + commit
+    )
     start = segment.head(SALT) + segment.batch(SALT, segment.HEAD_SIZE, segment.base(0, 0, b"", reset=False))
     codec, chunks = RecordCodec(STORE_SALT), b""
     for data in (b"a" * 100, b"b" * 57):
@@ -147,10 +159,21 @@ def seeds() -> Sequence[bytes]:
     block = zlib.compress(bytes(100))
     header = Snapshot(5, 1, b"", 100, ((len(block), snapshots.digest(block)),)).header()
     key = b"k" * 32
-    return [for_choice(choice, content) for choice, content in (
-        (0, start + segment.batch(SALT, len(start), records)), (1, records), (1, records[:-17]), (2, header),
-        (3, _snapshot(block, 100)), (4, block), (5, hint), (5, hint[:-4]), (6, chunks),
-        (7, msgpack.packb([[keyring.FIRST, keyring.NO_BASE, key], [keyring.name_of(key), keyring.FIRST, key]])))]
+    return [
+        for_choice(choice, content)
+        for choice, content in (
+            (0, start + segment.batch(SALT, len(start), records)),
+            (1, records),
+            (1, records[:-17]),
+            (2, header),
+            (3, _snapshot(block, 100)),
+            (4, block),
+            (5, hint),
+            (5, hint[:-4]),
+            (6, chunks),
+            (7, msgpack.packb([[keyring.FIRST, keyring.NO_BASE, key], [keyring.name_of(key), keyring.FIRST, key]])),
+        )
+    ]
 
 
 TARGETS = [Target("files", "journal, snapshots, chunk segments, hints and keys on disk", run, seeds)]

@@ -12,8 +12,15 @@ from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from tests.fuzz.target import Target, cut, refused
 
-_PARSERS = (arguments.word, arguments.offset, arguments.host_and_port, arguments.extended_host_and_port,
-            arguments.time_and_path, arguments.mode_and_path, arguments.flags_and_path)
+_PARSERS = (
+    arguments.word,
+    arguments.offset,
+    arguments.host_and_port,
+    arguments.extended_host_and_port,
+    arguments.time_and_path,
+    arguments.mode_and_path,
+    arguments.flags_and_path,
+)
 
 
 def _parsed(pieces: list[bytes]) -> list[Command]:
@@ -46,10 +53,15 @@ def _text(data: bytes) -> None:
 
 
 def _seeds() -> list[bytes]:
-    return [b"AUTH TLS\r\nUSER anna\r\nPASS  x\xff\xff\r\n", b"\xff\xf4\xff\xf2ABOR\r\nREST 100\nSTOR a\r\0b\r\n",
-            b"PORT 192,0,2,1,195,80\r\nEPRT |2|2001:db8::1|5282|\r\nEPRT |1|192.0.2.1|5282|\r\n",
-            b"MFMT 20010909014640.5 a\r\nCHMOD 644 a\r\nLIST -la d/*[!a-z]?.csv\r\n"]
+    return [
+        b"AUTH TLS\r\nUSER anna\r\nPASS  x\xff\xff\r\n",
+        b"\xff\xf4\xff\xf2ABOR\r\nREST 100\nSTOR a\r\0b\r\n",
+        b"PORT 192,0,2,1,195,80\r\nEPRT |2|2001:db8::1|5282|\r\nEPRT |1|192.0.2.1|5282|\r\n",
+        b"MFMT 20010909014640.5 a\r\nCHMOD 644 a\r\nLIST -la d/*[!a-z]?.csv\r\n",
+    ]
 
 
-TARGETS = [Target("ftp-commands", "the commands on an FTP control connection", _commands, _seeds),
-           Target("ftp-ascii", "text in FTP's ASCII mode", _text, lambda: [b"a\r\nb\n\r\r\n\r"])]
+TARGETS = [
+    Target("ftp-commands", "the commands on an FTP control connection", _commands, _seeds),
+    Target("ftp-ascii", "text in FTP's ASCII mode", _text, lambda: [b"a\r\nb\n\r\r\n\r"]),
+]

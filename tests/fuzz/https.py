@@ -68,12 +68,17 @@ async def _requests_in(pieces):
         seen.append(await request.json(Form))
         return json_response({})
 
-    router = Router([Route("GET", "/files{path}", file), Route("PUT", "/files{path}", file),
-                     Route("POST", "/s/{token}/form", form)])
+    router = Router(
+        [Route("GET", "/files{path}", file), Route("PUT", "/files{path}", file), Route("POST", "/s/{token}/form", form)]
+    )
     stream = Stream(pieces)
-    await Connection(stream, Client("192.0.2.1:1", 1, 10), lambda request: router.handler_of(request)(request),
-                     HttpTimings(),
-                     lambda: None).serve(stream.handshake)
+    await Connection(
+        stream,
+        Client("192.0.2.1:1", 1, 10),
+        lambda request: router.handler_of(request)(request),
+        HttpTimings(),
+        lambda: None,
+    ).serve(stream.handshake)
     assert b"HTTP/1.1 500" not in stream.sent
     return seen
 
@@ -84,18 +89,23 @@ def _loop():
 
 
 def run_requests(data: bytes) -> None:
-    whole, in_pieces = (_loop().run_until_complete(_requests_in(pieces))
-                        for pieces in ([data], cut(data, [1, 17, len(data) // 2, len(data) - 3])))
+    whole, in_pieces = (
+        _loop().run_until_complete(_requests_in(pieces))
+        for pieces in ([data], cut(data, [1, 17, len(data) // 2, len(data) - 3]))
+    )
     assert whole == in_pieces, "other requests when they arrive in pieces"
 
 
 def request_seeds() -> Sequence[bytes]:
     get = b"GET /files/a%20b/%2e.x?x=%ff&y=a+b HTTP/1.1\r\nHost: [::1]:8443\r\nCookie: b=1; a=2\r\n\r\n"
-    return [get, get * 2, b"HEAD https://h/files/\xc3\xa4 HTTP/1.0\n\n",
-            b"PUT /files/a HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\nabc" + get,
-            b"PUT /files/a HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3;x\r\nabc\r\n0\r\nT: 1\r\n\r\n"
-            + get,
-            b'POST /s/t0/form HTTP/1.1\r\nHost: h\r\nContent-Length: 29\r\n\r\n{"name": "\\u00e4", "count":1}']
+    return [
+        get,
+        get * 2,
+        b"HEAD https://h/files/\xc3\xa4 HTTP/1.0\n\n",
+        b"PUT /files/a HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\nabc" + get,
+        b"PUT /files/a HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3;x\r\nabc\r\n0\r\nT: 1\r\n\r\n" + get,
+        b'POST /s/t0/form HTTP/1.1\r\nHost: h\r\nContent-Length: 29\r\n\r\n{"name": "\\u00e4", "count":1}',
+    ]
 
 
 TARGETS = [Target("https", "the requests of an HTTPS connection", run_requests, request_seeds)]

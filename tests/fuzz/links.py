@@ -136,14 +136,25 @@ class Node:
         limits = Bandwidth("m", alone, alone, lambda user: (), list)
         failures = Failures(self.world.machine, me, "id-n1")
         logouts = Logouts(self.world.machine, me, "id-n1", self.files, failures, list)
-        self.dispatch = Dispatch(me, me, logouts, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint,
-                                 failures=failures)
+        self.dispatch = Dispatch(
+            me, me, logouts, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint, failures=failures
+        )
 
     def worker(self) -> Any:
         """A worker with one session."""
-        return SimpleNamespace(sessions={self.session: "anna"}, addresses={self.session: "192.0.2.1"}, half_open={},
-                               https_half_open={}, ftp_half_open={}, note_busy=lambda connections: None,
-                               about=lambda session: {"session": session}, number=0, name="w", bytes_in=0, bytes_out=0)
+        return SimpleNamespace(
+            sessions={self.session: "anna"},
+            addresses={self.session: "192.0.2.1"},
+            half_open={},
+            https_half_open={},
+            ftp_half_open={},
+            note_busy=lambda connections: None,
+            about=lambda session: {"session": session},
+            number=0,
+            name="w",
+            bytes_in=0,
+            bytes_out=0,
+        )
 
     # Epoch
     async def execute(self, command: c.Command, timeout_s: float = 0) -> Outcome:
@@ -283,8 +294,12 @@ async def _node_hears(messages: list[bytes]) -> None:
     async with there, trio.open_nursery() as nursery:
         nursery.start_soon(link.run, handle)
         for frame in messages:
-            message = refused(lambda frame=frame: wire.parse(  # type: ignore[misc]
-                frames.FrameReader().feed(frame)[0]), FrameError)
+            message = refused(
+                lambda frame=frame: wire.parse(  # type: ignore[misc]
+                    frames.FrameReader().feed(frame)[0]
+                ),
+                FrameError,
+            )
             await there.send_all(frame)
             if message is None:
                 assert not await there.receive_some(), "the link goes on after garbage"
@@ -338,34 +353,66 @@ def seeds() -> Sequence[bytes]:
     listing = names.ListDirectory(SESSION, (), None, 500, own=True)
     ended = reads.ReadEnded(SESSION, 1, 5, 5, "closed", ((0, 5),))
     requests: list[Message] = [
-        control.Hello(1), control.Load(1, 1, 2, 3, [(True, wire.OK, 0.5)]), logins.ConnectionEnded(1),
-        logins.LogInByPassword("anna", address, 1, "x"), logins.CheckKey("anna", b"\0\0\0\x0bssh-ed25519", address),
-        logins.CheckPassword("anna", "x", address), logins.LogIn("anna", address, 1, logins.Proof("publickey", 1)),
-        logins.LoginRefused("anna", address, "no key"), logins.EndSession(SESSION, "closed"),
-        names.Stat(SESSION, name, True, [UPLOAD]), listing, names.ListDirectory(SESSION, (), b"a", 500),
-        reads.OpenFile(SESSION, name), uploads.BeginUpload(SESSION, name, create=True, truncate=True, mode=0o644),
+        control.Hello(1),
+        control.Load(1, 1, 2, 3, [(True, wire.OK, 0.5)]),
+        logins.ConnectionEnded(1),
+        logins.LogInByPassword("anna", address, 1, "x"),
+        logins.CheckKey("anna", b"\0\0\0\x0bssh-ed25519", address),
+        logins.CheckPassword("anna", "x", address),
+        logins.LogIn("anna", address, 1, logins.Proof("publickey", 1)),
+        logins.LoginRefused("anna", address, "no key"),
+        logins.EndSession(SESSION, "closed"),
+        names.Stat(SESSION, name, True, [UPLOAD]),
+        listing,
+        names.ListDirectory(SESSION, (), b"a", 500),
+        reads.OpenFile(SESSION, name),
+        uploads.BeginUpload(SESSION, name, create=True, truncate=True, mode=0o644),
         uploads.Checkpoint(SESSION, UPLOAD, name, manifest),
         uploads.Publish(SESSION, UPLOAD, name, manifest, "d", c.Attrs(mode=1)),
-        uploads.EndUpload(SESSION, UPLOAD, name, True), names.MakeDirectory(SESSION, name, 0o755),
-        uploads.ReleaseUpload(SESSION, UPLOAD), names.RemoveDirectory(SESSION, name), names.Remove(SESSION, name),
-        names.Rename(SESSION, name, other, True), names.SetAttrs(SESSION, name, c.Attrs(atime=5, mtime=5)),
-        names.Symlink(SESSION, name, b"to"), names.HardLink(SESSION, name, other),
-        uploads.CopyData(SESSION, UPLOAD, 1, manifest, 5), uploads.CurrentBase(SESSION, UPLOAD),
-        names.StatSpace(SESSION, ()), ended, reads.DigestComputed(SESSION, 1, 1, "md5", "ab" * 16),
-        chunks.PutChunk(UPLOAD, ids, "w", 80, 5), chunks.PassChunk(UPLOAD, ids, b"data"),
-        chunks.OfferChunk(UPLOAD, ids), chunks.LocateChunks([ids]), chunks.FetchChunk(ids),
-        chunks.BadChunk(ids, "w", 80), control.AwaitSettings(), bandwidth.Want(note),
-        failures.OperationFailed(SESSION, "mkdir", name, "quota", "full", 5, UPLOAD), failures.ConfirmFailures()]
+        uploads.EndUpload(SESSION, UPLOAD, name, True),
+        names.MakeDirectory(SESSION, name, 0o755),
+        uploads.ReleaseUpload(SESSION, UPLOAD),
+        names.RemoveDirectory(SESSION, name),
+        names.Remove(SESSION, name),
+        names.Rename(SESSION, name, other, True),
+        names.SetAttrs(SESSION, name, c.Attrs(atime=5, mtime=5)),
+        names.Symlink(SESSION, name, b"to"),
+        names.HardLink(SESSION, name, other),
+        uploads.CopyData(SESSION, UPLOAD, 1, manifest, 5),
+        uploads.CurrentBase(SESSION, UPLOAD),
+        names.StatSpace(SESSION, ()),
+        ended,
+        reads.DigestComputed(SESSION, 1, 1, "md5", "ab" * 16),
+        chunks.PutChunk(UPLOAD, ids, "w", 80, 5),
+        chunks.PassChunk(UPLOAD, ids, b"data"),
+        chunks.OfferChunk(UPLOAD, ids),
+        chunks.LocateChunks([ids]),
+        chunks.FetchChunk(ids),
+        chunks.BadChunk(ids, "w", 80),
+        control.AwaitSettings(),
+        bandwidth.Want(note),
+        failures.OperationFailed(SESSION, "mkdir", name, "quota", "full", 5, UPLOAD),
+        failures.ConfirmFailures(),
+    ]
     asked = list(map(_encoded, requests))
     page = names.Page([(b".", 0, 1, 1, 0o40755, 5, 5, 1), (b"a", 9, 1, 1, 0o100644, 5, 5, 1)], False, [(b"up", UPLOAD)])
-    told = [wire.success(1, listing, page), wire.failure(1, wire.REJECTED, "full", "quota"),
-            wire.failure(1, wire.UNKNOWN, "perhaps"), wire.request(1, control.Drain(1.5)), wire.request(1, SETTINGS),
-            wire.notification(bandwidth.Lease(note))]
-    return [for_choice(0, b"".join(asked[:3])), for_choice(0, b"".join(told)),
-            *(for_choice(1, frame[4:]) for frame in asked), for_choice(1, wire.notification(ended)[4:]),
-            for_choice(1, b"".join(frame[4:] for frame in asked[8:15])),
-            *(for_choice(2, frame[4:]) for frame in told),
-            for_choice(3, handover.encode(handover.NewConnection(address, 1, 120.0)))]
+    told = [
+        wire.success(1, listing, page),
+        wire.failure(1, wire.REJECTED, "full", "quota"),
+        wire.failure(1, wire.UNKNOWN, "perhaps"),
+        wire.request(1, control.Drain(1.5)),
+        wire.request(1, SETTINGS),
+        wire.notification(bandwidth.Lease(note)),
+    ]
+    return [
+        for_choice(0, b"".join(asked[:3])),
+        for_choice(0, b"".join(told)),
+        *(for_choice(1, frame[4:]) for frame in asked),
+        for_choice(1, wire.notification(ended)[4:]),
+        for_choice(1, b"".join(frame[4:] for frame in asked[8:15])),
+        *(for_choice(2, frame[4:]) for frame in told),
+        for_choice(3, handover.encode(handover.NewConnection(address, 1, 120.0))),
+    ]
 
 
 TARGETS = [Target("link", "the link between node and worker, both ends", run, seeds)]

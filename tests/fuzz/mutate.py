@@ -10,9 +10,37 @@ import msgpack
 
 ODD_BYTES = (b"\0", b"\x7f", b"\x80", b"\xff", b"\xc0", b"\xc4", b"\xd9", b"\xdc", b"\xdf", b"/", b".", b"\r\n")
 ODD_VALUES: tuple[Any, ...] = (
-    None, True, False, 0, 1, -1, 255, 1 << 31, (1 << 32) - 1, 1 << 53, (1 << 63) - 1, 1 << 63, (1 << 64) - 1,
-    -(1 << 63), 0.5, float("inf"), float("nan"), "", "a", "\0", "é", "a" * 300, b"", b"x", b"x" * 32, [], [[]], {},
-    {"a": 1}, {1: 2})
+    None,
+    True,
+    False,
+    0,
+    1,
+    -1,
+    255,
+    1 << 31,
+    (1 << 32) - 1,
+    1 << 53,
+    (1 << 63) - 1,
+    1 << 63,
+    (1 << 64) - 1,
+    -(1 << 63),
+    0.5,
+    float("inf"),
+    float("nan"),
+    "",
+    "a",
+    "\0",
+    "é",
+    "a" * 300,
+    b"",
+    b"x",
+    b"x" * 32,
+    [],
+    [[]],
+    {},
+    {"a": 1},
+    {1: 2},
+)
 
 
 def mutants(seeds: Sequence[bytes], count: int, seed: int) -> Iterator[bytes]:

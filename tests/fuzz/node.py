@@ -37,9 +37,28 @@ SHARES = {"gossip": 40, "session": 31, "peer": 12, "admin": 8, "door": 8, "join"
 """Of a hundred inputs. One is a datagram, what is said on a connection, or a request of a session."""
 REQUESTS_A_CHANNEL = 17
 """On average, in the sessions of streams.py."""
-KEXINIT = bytes([20]) + bytes(16) + b"".join(map(s, (
-    "curve25519-sha256", "ssh-ed25519", "aes128-gcm@openssh.com", "aes128-gcm@openssh.com", "hmac-sha2-256",
-    "hmac-sha2-256", "none", "none", "", ""))) + bytes(5)
+KEXINIT = (
+    bytes([20])
+    + bytes(16)
+    + b"".join(
+        map(
+            s,
+            (
+                "curve25519-sha256",
+                "ssh-ed25519",
+                "aes128-gcm@openssh.com",
+                "aes128-gcm@openssh.com",
+                "hmac-sha2-256",
+                "hmac-sha2-256",
+                "none",
+                "none",
+                "",
+                "",
+            ),
+        )
+    )
+    + bytes(5)
+)
 
 
 class Usage(NamedTuple):
@@ -66,17 +85,32 @@ class Siege:
         token = Path(cluster.about["admin_token_file"]).read_text().strip().encode()
         self._requests = [
             b"%s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
-            % (line, token, len(body), body) for line, body in (
-                (b"GET /healthz", b""), (b"GET /metrics", b""), (b"GET /api/v1/status", b""), (b"GET /", b""),
-                (b"GET /api/v1/audit?limit=5", b""), (b"POST /api/v1/users", b'{"name": "x", "quota_bytes": 5}'))]
+            % (line, token, len(body), body)
+            for line, body in (
+                (b"GET /healthz", b""),
+                (b"GET /metrics", b""),
+                (b"GET /api/v1/status", b""),
+                (b"GET /", b""),
+                (b"GET /api/v1/audit?limit=5", b""),
+                (b"POST /api/v1/users", b'{"name": "x", "quota_bytes": 5}'),
+            )
+        ]
 
     async def run(self, count: int) -> None:
         """Sends so many inputs, AT_ONCE at a time."""
         kinds: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
-            "gossip": self.gossip, "peer": self.peer, "admin": self.admin, "door": self.door, "session": self.session,
-            "join": self.join}
-        waiting = [kind for kind, share in SHARES.items()
-                   for _ in range(count * share // 100 // (REQUESTS_A_CHANNEL if kind == "session" else 1))]
+            "gossip": self.gossip,
+            "peer": self.peer,
+            "admin": self.admin,
+            "door": self.door,
+            "session": self.session,
+            "join": self.join,
+        }
+        waiting = [
+            kind
+            for kind, share in SHARES.items()
+            for _ in range(count * share // 100 // (REQUESTS_A_CHANNEL if kind == "session" else 1))
+        ]
         self.rng.shuffle(waiting)
 
         async def work() -> None:
@@ -150,10 +184,15 @@ class Siege:
             sftp.channel.abort()  # a copy of what a mutant made huge would go on for minutes
 
     async def _play(self, sftp: RawSftp) -> None:
-        names = [await sftp.open_file("a", RW_CREAT), await sftp.open_file("a", p.FXF_READ),
-                 await sftp.call(p.OPENDIR, s("/"))]
-        packets = [changed(self.rng, body, (body,)) if self.rng.random() < 0.3 else body
-                   for body in self.rng.choice(streams.examples())[1:]]
+        names = [
+            await sftp.open_file("a", RW_CREAT),
+            await sftp.open_file("a", p.FXF_READ),
+            await sftp.call(p.OPENDIR, s("/")),
+        ]
+        packets = [
+            changed(self.rng, body, (body,)) if self.rng.random() < 0.3 else body
+            for body in self.rng.choice(streams.examples())[1:]
+        ]
         stream = stream_of(packets)
         for number, name in enumerate(names, 1):
             stream = stream.replace(streams.handle(number), name)
@@ -165,8 +204,9 @@ class Siege:
     async def _login(self) -> Any:
         host, port = self._address("sftp")
         user = self.cluster.about["users"][0]
-        return await asyncssh.connect(host, port, username=user["name"], client_keys=[user["key"]], known_hosts=None,
-                                      config=None, agent_path=None)
+        return await asyncssh.connect(
+            host, port, username=user["name"], client_keys=[user["key"]], known_hosts=None, config=None, agent_path=None
+        )
 
     # --- leaves ----------------------------------------------------------------------------------
     def _mutant(self, seeds: list[bytes]) -> bytes:

@@ -23,19 +23,23 @@ def value_of(frame: bytes) -> Any:
 
 def _framed(decode: Callable[[Any], Any], encode: Callable[[Any], bytes]) -> Callable[[bytes], None]:
     """The contract of a message that is one frame."""
+
     def run(body: bytes) -> None:
         value = refused(lambda: decode(frames.unpack(body)), FrameError)
         if value is not None:
             comes_back(value, encode, lambda frame: decode(value_of(frame)))
+
     return run
 
 
 def _bare(decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]) -> Callable[[bytes], None]:
     """The contract of a message that is a body."""
+
     def run(body: bytes) -> None:
         value = refused(lambda: decode(body), FrameError)
         if value is not None:
             comes_back(value, encode, decode)
+
     return run
 
 
@@ -57,11 +61,16 @@ def _request(body: bytes) -> None:
         return
     kind, table = request
     decode: Callable[[dict[str, Any]], joining.Request] = {
-        joining.JOIN: joining.decode_join, joining.RETURN: joining.decode_return}.get(kind, joining.decode_renew)
+        joining.JOIN: joining.decode_join,
+        joining.RETURN: joining.decode_return,
+    }.get(kind, joining.decode_renew)
     value = refused(lambda: decode(table), FrameError)
     if value is not None:
-        comes_back(value, lambda v: joining.encode_request(kind, v),
-                   lambda frame: decode(joining.decode_request(value_of(frame))[1]))
+        comes_back(
+            value,
+            lambda v: joining.encode_request(kind, v),
+            lambda frame: decode(joining.decode_request(value_of(frame))[1]),
+        )
 
 
 def _answer(body: bytes) -> None:
@@ -93,36 +102,64 @@ def run(data: bytes) -> None:
 def seeds() -> Sequence[bytes]:
     """One message of each kind at least."""
     member = {"id": "m", "name": "n1", "host": "h", "peer_port": 1}
-    admitted = joining.Admitted("m", "active", "c", "id", 3, b"pem", "1", b"k" * 32, "ssh-ed25519 A", b"s", b"s",
-                                [member])
+    admitted = joining.Admitted(
+        "m", "active", "c", "id", 3, b"pem", "1", b"k" * 32, "ssh-ed25519 A", b"s", b"s", [member]
+    )
     join = joining.JoinRequest(b"s" * 32, "n2", "host", 7400, 7400, 2222, b"pem", 5, "0.1.0", 1)
     renew = joining.RenewRequest("m", b"pem", b"pem", 5, b"signature")
     back = joining.ReturnRequest("m", b"pem", b"pem", "f" * 64, "h", 1, 2, 3, 5, "0.1.0", 2, b"signature", b"proof")
     entry = Configuration(("a", "b")).encode()
     talk: list[raft.Message] = [
         raft.AppendEntries(3, 4, 5, 2, [(b"\0one", 6, 2), (b"\0two", 7, 3), (entry, 8, 3)]),
-        raft.AppendReply(3, True, 5, 8, 99), raft.RequestVote(4, 8, 3, True), raft.Vote(4),
-        raft.Forward(3, 9, [(1, b"x"), (2, b"y")]), raft.ForwardReply(3, [(1, 9), (2, 0)]), raft.TimeoutNow(3),
-        raft.PreVote(3, 1, 8, 3), raft.PreVoteReply(3, 1, True), raft.SnapshotOffer(3, 8, 3, b"r" * 32),
-        raft.ReadIndexRequest(3, 1), raft.ReadIndexReply(3, 1, 8), raft.Confirm(3, 1), raft.Confirmed(3, 1),
-        raft.LeaseCall(3, 1), raft.LeaseRequest(3, 1, 7), raft.LeaseGrant(3, 7, 8, 600)]
-    bulk = [(peer.Put(1, b"i" * 32), 7), (peer.Put(1, b"i" * 32, ("a", "b")), 7), (peer.Ack(1, "no"), 0),
-            (peer.Get(1, b"i" * 32), 0), (peer.Found(1), 7), (peer.Passed(1, "a", ""), 0)]
+        raft.AppendReply(3, True, 5, 8, 99),
+        raft.RequestVote(4, 8, 3, True),
+        raft.Vote(4),
+        raft.Forward(3, 9, [(1, b"x"), (2, b"y")]),
+        raft.ForwardReply(3, [(1, 9), (2, 0)]),
+        raft.TimeoutNow(3),
+        raft.PreVote(3, 1, 8, 3),
+        raft.PreVoteReply(3, 1, True),
+        raft.SnapshotOffer(3, 8, 3, b"r" * 32),
+        raft.ReadIndexRequest(3, 1),
+        raft.ReadIndexReply(3, 1, 8),
+        raft.Confirm(3, 1),
+        raft.Confirmed(3, 1),
+        raft.LeaseCall(3, 1),
+        raft.LeaseRequest(3, 1, 7),
+        raft.LeaseGrant(3, 7, 8, 600),
+    ]
+    bulk = [
+        (peer.Put(1, b"i" * 32), 7),
+        (peer.Put(1, b"i" * 32, ("a", "b")), 7),
+        (peer.Ack(1, "no"), 0),
+        (peer.Get(1, b"i" * 32), 0),
+        (peer.Found(1), 7),
+        (peer.Passed(1, "a", ""), 0),
+    ]
     framed = [
         (0, peer.encode_hello(peer.Hello(1, "c", peer.BULK, "m", CHAIN))),
         (1, peer.encode_welcome(peer.Welcome(1, "m", "no", CHAIN, True))),
         (2, peer.encode_control("raft", b"body")),
         (6, joining.encode_challenge(joining.Challenge("a" * 64, b"n" * 32))),
         (7, joining.encode_greeting(joining.Greeting(1, "c", b"pem", 5, b"p" * 32))),
-        (8, joining.encode_request(joining.JOIN, join)), (8, joining.encode_request(joining.RENEW, renew)),
+        (8, joining.encode_request(joining.JOIN, join)),
+        (8, joining.encode_request(joining.RENEW, renew)),
         (8, joining.encode_request(joining.RETURN, back)),
-        (9, joining.encode_answer(joining.OK, admitted)), (9, joining.encode_answer(joining.REFUSED, "no"))]
-    bare = [(3, peer.encode_ask(1, "key", {"a": 1})), (4, peer.encode_answer(1, peer.OK, {"a": [1, b"x"]})),
-            (4, peer.encode_answer(1, peer.BUSY, "later")), *((5, peer.encode_bulk(*message)) for message in bulk),
-            *((10, raft.encode(message)) for message in talk),
-            (11, frames.encode([1, 5, [["f" * 64, "m", "host", 7400, 7400]]])[4:])]
-    return [*(for_choice(choice, frame[4:]) for choice, frame in framed),
-            *(for_choice(choice, body) for choice, body in bare)]
+        (9, joining.encode_answer(joining.OK, admitted)),
+        (9, joining.encode_answer(joining.REFUSED, "no")),
+    ]
+    bare = [
+        (3, peer.encode_ask(1, "key", {"a": 1})),
+        (4, peer.encode_answer(1, peer.OK, {"a": [1, b"x"]})),
+        (4, peer.encode_answer(1, peer.BUSY, "later")),
+        *((5, peer.encode_bulk(*message)) for message in bulk),
+        *((10, raft.encode(message)) for message in talk),
+        (11, frames.encode([1, 5, [["f" * 64, "m", "host", 7400, 7400]]])[4:]),
+    ]
+    return [
+        *(for_choice(choice, frame[4:]) for choice, frame in framed),
+        *(for_choice(choice, body) for choice, body in bare),
+    ]
 
 
 TARGETS = [Target("peer", "peer, bulk, Raft and join messages", run, seeds)]

@@ -85,12 +85,22 @@ def seeds() -> Sequence[bytes]:
     signed = _packet(4, bytes(13)) + plain + _packet(2, bytes(40))
     in_chunks = b"\xcb\xe4" + literal[:16] + b"\xe0" + literal[16:17] + b"\xc0\x08" + literal[17:217]
     legacy = b"\xad" + len(literal).to_bytes(2) + literal
-    decrypted = [plain, signed, in_chunks, legacy, plain + _packet(21, bytes(9)), _packet(8, b"\x00" + signed),
-                 b"\xa3\x01" + zlib.compress(signed, wbits=-zlib.MAX_WBITS), _packet(8, b"\x03" + bz2.compress(plain))]
+    decrypted = [
+        plain,
+        signed,
+        in_chunks,
+        legacy,
+        plain + _packet(21, bytes(9)),
+        _packet(8, b"\x00" + signed),
+        b"\xa3\x01" + zlib.compress(signed, wbits=-zlib.MAX_WBITS),
+        _packet(8, b"\x03" + bz2.compress(plain)),
+    ]
     keys = _packet(10, b"PGP") + _packet(1, bytes(30)) + _packet(3, bytes(4))
     encrypted = [*(keys + _packet(tag, bytes(50)) + _packet(21, b"pad") for tag in (9, 18, 20)), signed]
-    return [*(for_choice(0, data) for data in encrypted),
-            *(for_choice(choice, data) for choice in (1, 2) for data in decrypted)]
+    return [
+        *(for_choice(0, data) for data in encrypted),
+        *(for_choice(choice, data) for choice in (1, 2) for data in decrypted),
+    ]
 
 
 CHECKS = (_check_encrypted, _check_decrypted, _check_compressed)

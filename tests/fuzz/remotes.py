@@ -34,13 +34,18 @@ def run_ftp(data: bytes) -> None:
 
 
 def ftp_seeds() -> Sequence[bytes]:
-    return [b"Entering Extended Passive Mode (|||6446|)", b"Entering Passive Mode (192,0,2,1,25,46).",
-            b'"/a ""b""" is the current directory', b"20240229235960.123", b"12345", b"No such file, or access denied",
-            b"type=cdir;modify=20240101000000; .\r\nType=file;Size=12;Modify=20240101000000.5; a; b\r\n",
-            b"total 8\n-rw-r--r--    1 0        0    7 Sep 09  2001 a\nlrwxrwxrwx 1 u g 3 2024-01-02 03:04 b -> a\n",
-            b"01-15-24  03:04PM       <DIR>          a\r\n01-15-2024  15:04                 1234 b\r\n",
-            b"V1 3390 2024/01/05 1 15 FB 80 800 PS A.B\n"
-            b"U 12 01/05/24 10:00:00 *FILE F\nU *MEM F.M\nA.B;1 2 5-JAN-2024 \n"]
+    return [
+        b"Entering Extended Passive Mode (|||6446|)",
+        b"Entering Passive Mode (192,0,2,1,25,46).",
+        b'"/a ""b""" is the current directory',
+        b"20240229235960.123",
+        b"12345",
+        b"No such file, or access denied",
+        b"type=cdir;modify=20240101000000; .\r\nType=file;Size=12;Modify=20240101000000.5; a; b\r\n",
+        b"total 8\n-rw-r--r--    1 0        0    7 Sep 09  2001 a\nlrwxrwxrwx 1 u g 3 2024-01-02 03:04 b -> a\n",
+        b"01-15-24  03:04PM       <DIR>          a\r\n01-15-2024  15:04                 1234 b\r\n",
+        b"V1 3390 2024/01/05 1 15 FB 80 800 PS A.B\nU 12 01/05/24 10:00:00 *FILE F\nU *MEM F.M\nA.B;1 2 5-JAN-2024 \n",
+    ]
 
 
 def run_s3(data: bytes) -> None:
@@ -57,12 +62,14 @@ def run_s3(data: bytes) -> None:
 
 
 def s3_seeds() -> Sequence[bytes]:
-    return [b'<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><EncodingType>url</EncodingType>'
-            b"<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken><Contents><Key>a+%FF</Key>"
-            b"<Size>1</Size><LastModified>2024-01-01T00:00:00.123Z</LastModified><ETag>&#34;ab-2&#34;</ETag></Contents>"
-            b"<CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>",
-            b'<ListPartsResult><Part><PartNumber>1</PartNumber><Size>5</Size><ETag>"ab"</ETag></Part></ListPartsResult>',
-            b'  <?xml version="1.0"?><Error><Code>AccessDenied</Code><Message>No\nway</Message></Error>']
+    return [
+        b'<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><EncodingType>url</EncodingType>'
+        b"<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken><Contents><Key>a+%FF</Key>"
+        b"<Size>1</Size><LastModified>2024-01-01T00:00:00.123Z</LastModified><ETag>&#34;ab-2&#34;</ETag></Contents>"
+        b"<CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>",
+        b'<ListPartsResult><Part><PartNumber>1</PartNumber><Size>5</Size><ETag>"ab"</ETag></Part></ListPartsResult>',
+        b'  <?xml version="1.0"?><Error><Code>AccessDenied</Code><Message>No\nway</Message></Error>',
+    ]
 
 
 def run_proxy(data: bytes) -> None:
@@ -77,12 +84,15 @@ def run_proxy(data: bytes) -> None:
 
 
 def proxy_seeds() -> Sequence[bytes]:
-    return [b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 407 No\r\nRetry-After: 9\r\n\r\n",
-            b"\x05\x02\x01\x00\x05\x00\x00\x03\x02ab\x00\x00",
-            b'{"Version": 1, "AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": "2033-05-18T03:33:20+02:00"}']
+    return [
+        b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 407 No\r\nRetry-After: 9\r\n\r\n",
+        b"\x05\x02\x01\x00\x05\x00\x00\x03\x02ab\x00\x00",
+        b'{"Version": 1, "AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": "2033-05-18T03:33:20+02:00"}',
+    ]
 
 
-TARGETS = (Target("ftp-client", "the replies and listings of a partner's FTP server", run_ftp, ftp_seeds),
-           Target("s3-client", "the listings and errors of an S3 service", run_s3, s3_seeds),
-           Target("proxy-client", "the replies of a proxy, and what a credential process prints", run_proxy,
-                  proxy_seeds))
+TARGETS = (
+    Target("ftp-client", "the replies and listings of a partner's FTP server", run_ftp, ftp_seeds),
+    Target("s3-client", "the listings and errors of an S3 service", run_s3, s3_seeds),
+    Target("proxy-client", "the replies of a proxy, and what a credential process prints", run_proxy, proxy_seeds),
+)

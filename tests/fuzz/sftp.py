@@ -140,13 +140,15 @@ def _pieces(stream: bytes, data: bytes) -> list[bytes]:
 def seeds() -> Sequence[bytes]:
     """Sessions that use every message, for either way."""
     return [for_choice(2 * 20 * at, SEPARATOR.join(session)) for at, session in enumerate(examples())] + [
-        for_choice(2 * 20 * at + 1, stream_of(session)) for at, session in enumerate(examples())]
+        for_choice(2 * 20 * at + 1, stream_of(session)) for at, session in enumerate(examples())
+    ]
 
 
 SETTLED = [
     mock.patch.object(handle_names, "secrets", SimpleNamespace(token_bytes=bytes)),
     mock.patch.object(upload, "time", SimpleNamespace(time=lambda: 1_700_000_000.0)),
-    *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, changing_attrs))]
+    *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, changing_attrs)),
+]
 """Handles and times are the same in every session; and no file is so large that to check it takes minutes."""
 
 
@@ -165,7 +167,8 @@ class House:
         if self._nodes is None or self._count % MAX_SESSIONS == 0:
             self.close()
             self._folder = tempfile.TemporaryDirectory(
-                prefix="raftmft-fuzz", dir="/dev/shm" if Path("/dev/shm").is_dir() else None)
+                prefix="raftmft-fuzz", dir="/dev/shm" if Path("/dev/shm").is_dir() else None
+            )
             self._nodes = TwoNodes(Path(self._folder.name), ["first"])  # whose uid stands in the seeds
         self._count += 1
         return self._nodes, f"u{self._count:09}"
@@ -180,8 +183,13 @@ class House:
         nodes, user = self._next()
         return self.loop.run_until_complete(self._copy(nodes, user, command, pieces))
 
-    async def _copy(self, nodes: TwoNodes, user: str, command: Command, pieces: Sequence[bytes],
-                    ) -> tuple[bytes, int | None]:
+    async def _copy(
+        self,
+        nodes: TwoNodes,
+        user: str,
+        command: Command,
+        pieces: Sequence[bytes],
+    ) -> tuple[bytes, int | None]:
         channel = PlainChannel()
         async with self._session(nodes, user) as (session, is_clear), asyncio.timeout(ANSWER_LIMIT_S):
             copier = Scp(channel, is_clear, command, nodes.nodes[0].connections.file_session(session))
@@ -198,8 +206,13 @@ class House:
             operations = Operations(nodes.nodes[0].connections.file_session(session))
             played = await play(lambda channel: Engine(channel, operations, is_clear), pieces, count)
         own = struct.pack(">II", session.uid, session.uid)
-        return Played([(n, body.replace(own, b"uid, gid") if body[0] in (p.NAME, p.ATTRS) else body)
-                       for n, body in played.replies], played.exit_status)
+        return Played(
+            [
+                (n, body.replace(own, b"uid, gid") if body[0] in (p.NAME, p.ATTRS) else body)
+                for n, body in played.replies
+            ],
+            played.exit_status,
+        )
 
     @asynccontextmanager
     async def _session(self, nodes: TwoNodes, user: str) -> AsyncIterator[tuple[UserSession, asyncio.Event]]:
@@ -255,10 +268,18 @@ def run_scp(data: bytes) -> None:
 
 def scp_seeds() -> Sequence[bytes]:
     """Commands as clients send them."""
-    return [for_choice(at, line + SEPARATOR + stream) for at, (line, stream) in enumerate([
-        (b"scp -r -p -t .", b"T15 0 14 0\nD0755 0 d\nC0644 2 x\nhi\0E\nC0600 0 y\n\0"),
-        (b"scp -d -t -- 'a b'", b"C0644 2 x\nhi\0"), (b"scp -t x", b"\x01scp: no\nC0644 3 x\nabc\x01scp: I/O error\n"),
-        (b"/usr/bin/scp -v -rpf ~ \"a b\" c\\ d *", bytes(20)), (b"scp -f [!a]?*/b", b"\0\x01no\n\x02\n")])]
+    return [
+        for_choice(at, line + SEPARATOR + stream)
+        for at, (line, stream) in enumerate(
+            [
+                (b"scp -r -p -t .", b"T15 0 14 0\nD0755 0 d\nC0644 2 x\nhi\0E\nC0600 0 y\n\0"),
+                (b"scp -d -t -- 'a b'", b"C0644 2 x\nhi\0"),
+                (b"scp -t x", b"\x01scp: no\nC0644 3 x\nabc\x01scp: I/O error\n"),
+                (b'/usr/bin/scp -v -rpf ~ "a b" c\\ d *', bytes(20)),
+                (b"scp -f [!a]?*/b", b"\0\x01no\n\x02\n"),
+            ]
+        )
+    ]
 
 
 TARGETS = [

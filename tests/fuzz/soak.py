@@ -53,9 +53,20 @@ def hunt(name: str, seconds: int, corpus: str, found: str) -> None:
 
     for number, seed in enumerate(target.seeds()):
         (Path(corpus) / f"seed-{number}").write_bytes(seed)
-    atheris.Setup([sys.argv[0], corpus, f"-max_total_time={seconds}", f"-max_len={MAX_BYTES}", f"-timeout={HANG_S}",
-                   f"-rss_limit_mb={MAX_RSS_MIB}", "-print_final_stats=1", f"-artifact_prefix={found}/"],
-                  one, custom_mutator=mutate)
+    atheris.Setup(
+        [
+            sys.argv[0],
+            corpus,
+            f"-max_total_time={seconds}",
+            f"-max_len={MAX_BYTES}",
+            f"-timeout={HANG_S}",
+            f"-rss_limit_mb={MAX_RSS_MIB}",
+            "-print_final_stats=1",
+            f"-artifact_prefix={found}/",
+        ],
+        one,
+        custom_mutator=mutate,
+    )
     atheris.Fuzz()
 
 
@@ -93,7 +104,7 @@ def repeat(name: str, corpus: str) -> None:
 def _inputs(target: Any, corpus: str) -> Iterator[bytes]:
     from tests.fuzz.mutate import mutants
 
-    kept = [path.read_bytes() for path in sorted(Path(corpus).iterdir())][:GROWTH_INPUTS // 2] or target.seeds()
+    kept = [path.read_bytes() for path in sorted(Path(corpus).iterdir())][: GROWTH_INPUTS // 2] or target.seeds()
     return mutants(kept, GROWTH_INPUTS - len(kept), 0)
 
 

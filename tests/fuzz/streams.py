@@ -171,30 +171,64 @@ def examples() -> list[list[bytes]]:
         return s(name) + b"".join(fields)
 
     plain: list[tuple[int, bytes]] = [
-        (p.OPEN, s("a") + struct.pack(">I", RW_CREAT) + none), (p.WRITE, h1 + offset(0) + s(b"x" * 99)),
-        (p.READ, h1 + offset(0) + struct.pack(">I", 500)), (p.FSTAT, h1), (p.FSETSTAT, h1 + full),
-        (p.EXTENDED, extended("fsync@openssh.com", h1)), (p.CLOSE, h1), (p.OPEN, s("a") + struct.pack(">I", 1) + none),
-        (p.READ, h2 + offset(0) + struct.pack(">I", 500)), (p.EXTENDED, extended(
-            "check-file-handle", h2, s("sha256"), offset(0, 0), none)), (p.OPENDIR, s("/")), (p.READDIR, d3),
-        (p.READDIR, d3), (p.READDIR, d3), (p.CLOSE, d3), (p.CLOSE, h2)]
+        (p.OPEN, s("a") + struct.pack(">I", RW_CREAT) + none),
+        (p.WRITE, h1 + offset(0) + s(b"x" * 99)),
+        (p.READ, h1 + offset(0) + struct.pack(">I", 500)),
+        (p.FSTAT, h1),
+        (p.FSETSTAT, h1 + full),
+        (p.EXTENDED, extended("fsync@openssh.com", h1)),
+        (p.CLOSE, h1),
+        (p.OPEN, s("a") + struct.pack(">I", 1) + none),
+        (p.READ, h2 + offset(0) + struct.pack(">I", 500)),
+        (p.EXTENDED, extended("check-file-handle", h2, s("sha256"), offset(0, 0), none)),
+        (p.OPENDIR, s("/")),
+        (p.READDIR, d3),
+        (p.READDIR, d3),
+        (p.READDIR, d3),
+        (p.CLOSE, d3),
+        (p.CLOSE, h2),
+    ]
     names: list[tuple[int, bytes]] = [
-        (p.MKDIR, s("d") + none), (p.SYMLINK, s("d") + s("l")), (p.READLINK, s("l")), (p.REALPATH, s("l/../d/.")),
-        (p.STAT, s("l")), (p.LSTAT, s("l")), (p.SETSTAT, s("d") + struct.pack(">II", 4, 0o700)),
+        (p.MKDIR, s("d") + none),
+        (p.SYMLINK, s("d") + s("l")),
+        (p.READLINK, s("l")),
+        (p.REALPATH, s("l/../d/.")),
+        (p.STAT, s("l")),
+        (p.LSTAT, s("l")),
+        (p.SETSTAT, s("d") + struct.pack(">II", 4, 0o700)),
         (p.RENAME, s("d") + s("e")),
-        (p.OPEN, s("e/f") + struct.pack(">I", PUT) + none), (p.WRITE, h1 + offset(70000) + s(b"y")), (p.CLOSE, h1),
+        (p.OPEN, s("e/f") + struct.pack(">I", PUT) + none),
+        (p.WRITE, h1 + offset(70000) + s(b"y")),
+        (p.CLOSE, h1),
         (p.EXTENDED, extended("hardlink@openssh.com", s("e/f"), s("g"))),
         (p.EXTENDED, extended("posix-rename@openssh.com", s("g"), s("e/f"))),
         (p.EXTENDED, extended("lsetstat@openssh.com", s("l"), struct.pack(">III", 8, 1, 2))),
-        (p.EXTENDED, extended("statvfs@openssh.com", s("/"))), (p.EXTENDED, extended("limits@openssh.com")),
-        (p.EXTENDED, extended("expand-path@openssh.com", s("~/e"))), (p.EXTENDED, extended("home-directory", s(""))),
+        (p.EXTENDED, extended("statvfs@openssh.com", s("/"))),
+        (p.EXTENDED, extended("limits@openssh.com")),
+        (p.EXTENDED, extended("expand-path@openssh.com", s("~/e"))),
+        (p.EXTENDED, extended("home-directory", s(""))),
         (p.EXTENDED, extended("users-groups-by-id@openssh.com", s(struct.pack(">I", 1000)), s(b""))),
-        (p.REMOVE, s("e/f")), (p.RMDIR, s("e")), (p.REMOVE, s("l")), (77, b""), (p.EXTENDED, extended("no-such@x"))]
+        (p.REMOVE, s("e/f")),
+        (p.RMDIR, s("e")),
+        (p.REMOVE, s("l")),
+        (77, b""),
+        (p.EXTENDED, extended("no-such@x")),
+    ]
     copy: list[tuple[int, bytes]] = [
-        (p.OPEN, s("a") + struct.pack(">I", PUT) + none), (p.WRITE, h1 + offset(0) + s(b"abc" * 9)), (p.CLOSE, h1),
-        (p.OPEN, s("a") + struct.pack(">I", 1) + none), (p.OPEN, s("b") + struct.pack(">I", RW_CREAT) + none),
+        (p.OPEN, s("a") + struct.pack(">I", PUT) + none),
+        (p.WRITE, h1 + offset(0) + s(b"abc" * 9)),
+        (p.CLOSE, h1),
+        (p.OPEN, s("a") + struct.pack(">I", 1) + none),
+        (p.OPEN, s("b") + struct.pack(">I", RW_CREAT) + none),
         (p.EXTENDED, extended("copy-data", h2, offset(1, 20), s(handle(3)), offset(5))),
-        (p.EXTENDED, extended("fstatvfs@openssh.com", h2)), (p.FSETSTAT, d3 + struct.pack(">IQ", 1, 3)), (p.CLOSE, d3),
-        (p.SETSTAT, s("b") + struct.pack(">IQ", 1, 2)), (p.EXTENDED, extended(
-            "check-file-name", s("b"), s("md5,blake3"), offset(0, 0), none)), (p.STAT, s("b"))]
-    return [[INIT, *(request(kind, at, fields) for at, (kind, fields) in enumerate(session, 1))]
-            for session in (plain, names, copy)]
+        (p.EXTENDED, extended("fstatvfs@openssh.com", h2)),
+        (p.FSETSTAT, d3 + struct.pack(">IQ", 1, 3)),
+        (p.CLOSE, d3),
+        (p.SETSTAT, s("b") + struct.pack(">IQ", 1, 2)),
+        (p.EXTENDED, extended("check-file-name", s("b"), s("md5,blake3"), offset(0, 0), none)),
+        (p.STAT, s("b")),
+    ]
+    return [
+        [INIT, *(request(kind, at, fields) for at, (kind, fields) in enumerate(session, 1))]
+        for session in (plain, names, copy)
+    ]

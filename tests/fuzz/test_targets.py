@@ -22,8 +22,18 @@ from tests.fuzz.target import MAX_CPU_S, Target, for_choice
 from tests.fuzz.targets import TARGETS
 from tests.support.node.serving import served
 
-COUNTS = {"cms": 800, "session": 150, "scp": 150, "link": 800, "sftp": 800, "pgp": 800, "https": 800, "zip": 500,
-          "as2": 500, "mdn": 1000}
+COUNTS = {
+    "cms": 800,
+    "session": 150,
+    "scp": 150,
+    "link": 800,
+    "sftp": 800,
+    "pgp": 800,
+    "https": 800,
+    "zip": 500,
+    "as2": 500,
+    "mdn": 1000,
+}
 """These do more for each input than the others, which get 4000."""
 MAX_GROWTH_MIB = 30
 

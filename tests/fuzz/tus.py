@@ -29,8 +29,11 @@ def _metadata(data: bytes) -> None:
 
 
 def _seeds() -> list[bytes]:
-    headers = [encoded({"path": b"/in/\xff.csv", "overwrite": b"false", "mtime": b"1700000000.5"}),
-               encoded({"filename": b"a", "idempotency_key": b"0123456789abcdef"}) + ", is_confidential", "path YQ"]
+    headers = [
+        encoded({"path": b"/in/\xff.csv", "overwrite": b"false", "mtime": b"1700000000.5"}),
+        encoded({"filename": b"a", "idempotency_key": b"0123456789abcdef"}) + ", is_confidential",
+        "path YQ",
+    ]
     return [*(header.encode() for header in headers), b"/a/../b", b"./a", b"4294967295", b"true"]
 
 

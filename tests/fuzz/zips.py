@@ -37,11 +37,14 @@ async def _unpack(data: bytes) -> None:
 
 
 def seeds() -> Sequence[bytes]:
-    return [archive(), archive(b"d/", b"d/a", Item(b"b", method=0), b"__MACOSX/._b", comment=b"hello"),
-            archive(b"d\\\x95\x5c", Item(b"?", extra=unicode_path(b"?", "\u20ac"))),
-            archive(Item(b"deflate64", b"data" * 20 + bytes(range(99)), method=9)),
-            archive(Item(b"aes", bytes(range(40)), 99, 1, extra=struct.pack("<HHH2sBH", 0x9901, 7, 2, b"AE", 3, 8))),
-            archive(Item(b"wide", size=0xFFFFFFFF, offset=0xFFFFFFFF, extra=struct.pack("<HHQQ", 1, 16, 4, 0)))]
+    return [
+        archive(),
+        archive(b"d/", b"d/a", Item(b"b", method=0), b"__MACOSX/._b", comment=b"hello"),
+        archive(b"d\\\x95\x5c", Item(b"?", extra=unicode_path(b"?", "\u20ac"))),
+        archive(Item(b"deflate64", b"data" * 20 + bytes(range(99)), method=9)),
+        archive(Item(b"aes", bytes(range(40)), 99, 1, extra=struct.pack("<HHH2sBH", 0x9901, 7, 2, b"AE", 3, 8))),
+        archive(Item(b"wide", size=0xFFFFFFFF, offset=0xFFFFFFFF, extra=struct.pack("<HHQQ", 1, 16, 4, 0))),
+    ]
 
 
 TARGETS = (Target("zip", "zip archives and the names in them", run, seeds),)

@@ -46,10 +46,15 @@ def test_a_flood_is_delayed_and_then_refused_without_affecting_another_address_o
     assert asyncio.run(flood()) == ["passed"] * 2 + ["delayed"] * 4 + ["refused"] * 2 + ["passed"] * 2
 
 
-@pytest.mark.parametrize("options, message", [
-    ({"sftp_port": 0}, "all ports for clients are off"), ({"https_port": 7030}, "--member-port and --https-port"),
-    ({"ftp_port": 21, "ftp_passive_ports": "2000-3000"}, "--sftp-port and --ftp-passive-ports"),
-    ({"ftp_advertise": "::1"}, "--ftp-advertise: PASV cannot")])
+@pytest.mark.parametrize(
+    "options, message",
+    [
+        ({"sftp_port": 0}, "all ports for clients are off"),
+        ({"https_port": 7030}, "--member-port and --https-port"),
+        ({"ftp_port": 21, "ftp_passive_ports": "2000-3000"}, "--sftp-port and --ftp-passive-ports"),
+        ({"ftp_advertise": "::1"}, "--ftp-advertise: PASV cannot"),
+    ],
+)
 def test_contradictory_options_are_named(options, message):
     with pytest.raises(ConfigError, match=message):
         GatewaySettings(**options)

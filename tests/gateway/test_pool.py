@@ -70,7 +70,8 @@ def test_a_port_accepts_only_its_own_client_and_only_once():
             owner.ports.set_share(tuple(free_ports(1)))
             waiting, forward = await listen(owner.ports), other.pool._links["a"].forward
             stranger, link, second = await asyncio.gather(
-                *(forward(waiting.port, host) for host in (HOST, CLIENT, CLIENT)), return_exceptions=True)
+                *(forward(waiting.port, host) for host in (HOST, CLIENT, CLIENT)), return_exceptions=True
+            )
             assert isinstance(stranger, ConnectionError) and isinstance(second, ConnectionError)
             with link, await waiting.connection() as connection:
                 link.sendall(b"data")

@@ -83,10 +83,22 @@ raise ExceptionGroup("many", [OSError("one"), OSError("two")])
         assert text in line["event"] + line.get("exception", "")
 
 
-@pytest.mark.parametrize(("value", "shown"), [
-    ("/a", "/a"), (1.5, "1.5"), ("", '""'), ("a b", '"a b"'), ("a=b", '"a=b"'), ("a b=c", '"a b=c"'), ('"', '"\\""'),
-    ("a\n", "a\\u000a"), ("\udc80", "\\udc80"), ("x" * 9000, "x" * (MAX_EVENT_CHARS - 1) + "\u2026")],
-    ids=range(10))
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("/a", "/a"),
+        (1.5, "1.5"),
+        ("", '""'),
+        ("a b", '"a b"'),
+        ("a=b", '"a=b"'),
+        ("a b=c", '"a b=c"'),
+        ('"', '"\\""'),
+        ("a\n", "a\\u000a"),
+        ("\udc80", "\\udc80"),
+        ("x" * 9000, "x" * (MAX_EVENT_CHARS - 1) + "\u2026"),
+    ],
+    ids=range(10),
+)
 def test_a_single_field_that_needs_it_is_quoted_or_escaped(value: object, shown: str) -> None:
     entry = logging.makeLogRecord({"msg": "event", "created": 1.9996, "fields": {"index": 7, "path": value}})
     line = LineFormatter("node").format(entry)

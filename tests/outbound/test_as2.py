@@ -28,9 +28,14 @@ def status(code: int, head: str = "") -> Reply:
 
 
 def mdn(signer: str = "them", message_id: str = "<1@us>", code: int = 200, **fields: Any) -> Reply:
-    return lambda mic: f"HTTP/1.1 {code} X\r\n".encode() + build_mdn(
-        MessageHeaders("US", "THEM", message_id, MdnRequest(True)), key_pair(signer) if signer else None,
-        **{"mic": mic} | fields).to_bytes()
+    return lambda mic: (
+        f"HTTP/1.1 {code} X\r\n".encode()
+        + build_mdn(
+            MessageHeaders("US", "THEM", message_id, MdnRequest(True)),
+            key_pair(signer) if signer else None,
+            **{"mic": mic} | fields,
+        ).to_bytes()
+    )
 
 
 class Exchange:
@@ -40,14 +45,23 @@ class Exchange:
         ours, theirs = (key_pair(name).certificate.public_bytes(Encoding.DER) for name in ("us", "them"))
         key = key_pair("us").key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
         agreement = dict.fromkeys(Agreement.__slots__, "") | {
-            "our_id": "US", "their_id": "THEM", "our_certificates": [ours], "our_keys": [key],
-            "their_certificates": [theirs], "encrypt_to": theirs}
+            "our_id": "US",
+            "their_id": "THEM",
+            "our_certificates": [ours],
+            "our_keys": [key],
+            "their_certificates": [theirs],
+            "encrypt_to": theirs,
+        }
         content = [[bytes(1 << 20)]] * 16 * is_early + [[b"order"], [b""]]
         with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
             url = f"http://127.0.0.1:{listener.getsockname()[1]}"
             endpoint = replace(web_server_of(f"{url}/in box?a=1"), addresses=["127.0.0.1"], user="u", password="p")
-            order = {"sender": {"terms": terms, "agreement": agreement, "mdn_url": url}, "endpoint": asdict(endpoint),
-                     "message_id": "<1@us>", "name": "a.edi"}
+            order = {
+                "sender": {"terms": terms, "agreement": agreement, "mdn_url": url},
+                "endpoint": asdict(endpoint),
+                "message_id": "<1@us>",
+                "name": "a.edi",
+            }
             self.receive = iter([[order], *content, [b""], *content]).__next__
             served = pool.submit(self._serve, listener, reply, is_early)
             sender.main(self)
@@ -66,26 +80,45 @@ class Exchange:
             sock.sendall(reply(self._mic))
 
 
-@pytest.mark.parametrize(("reply", "terms", "state"), [
-    (mdn(), {}, "confirmed"), (mdn(warning=DUPLICATE), {}, "confirmed"), (mdn(), {"mdn": "async"}, "confirmed"),
-    (lambda mic: status(102)(mic) + mdn()(mic), {}, "confirmed"),
-    (mdn(""), {"unsigned_mdn": True}, "sent"), (mdn(mic=None), {"signing": "none"}, "sent"),
-    (mdn("", mic=None), {"unsigned_mdn": True}, "sent"),
-    (mdn(warning=DUPLICATE, mic=None), {"trust_duplicates": True}, "sent"),
-    (status(200), {"mdn": "none"}, "sent"), (status(204), {"mdn": "async"}, "awaiting")])
+@pytest.mark.parametrize(
+    ("reply", "terms", "state"),
+    [
+        (mdn(), {}, "confirmed"),
+        (mdn(warning=DUPLICATE), {}, "confirmed"),
+        (mdn(), {"mdn": "async"}, "confirmed"),
+        (lambda mic: status(102)(mic) + mdn()(mic), {}, "confirmed"),
+        (mdn(""), {"unsigned_mdn": True}, "sent"),
+        (mdn(mic=None), {"signing": "none"}, "sent"),
+        (mdn("", mic=None), {"unsigned_mdn": True}, "sent"),
+        (mdn(warning=DUPLICATE, mic=None), {"trust_duplicates": True}, "sent"),
+        (status(200), {"mdn": "none"}, "sent"),
+        (status(204), {"mdn": "async"}, "awaiting"),
+    ],
+)
 def test_only_a_signed_mdn_with_the_mic_confirms(reply: Reply, terms: dict[str, Any], state: str) -> None:
     assert Exchange(reply, **terms).result.state == state
 
 
-@pytest.mark.parametrize(("reply", "fault", "cause"), [
-    (mdn(""), "final", "sign its MDNs"), (mdn("us"), "final", "certificates"),
-    (mdn(message_id="<2@us>"), "final", "another message"), (mdn(mic="AAAA, sha256"), "final", "instead of"),
-    (mdn(mic=None), "final", "no MIC"), (mdn(warning=DUPLICATE, mic=None), "final", "--as2-trust-duplicates"),
-    (mdn(code=400, error="decryption-failed"), "final", "current certificate"),
-    (mdn(code=503, error="busy"), "server", "503"), (status(200), "final", "without a valid MDN"),
-    (status(200, "Content-Length: 9999999\r\n"), "final", "too large"), (status(401), "login", "password"),
-    (status(307, "Location: /other\r\n"), "server", "redirects"), (status(413), "final", "413"),
-    (lambda _: b"", "server", "lost"), (lambda _: b"SSH-2.0\r\n", "server", "check the port")])
+@pytest.mark.parametrize(
+    ("reply", "fault", "cause"),
+    [
+        (mdn(""), "final", "sign its MDNs"),
+        (mdn("us"), "final", "certificates"),
+        (mdn(message_id="<2@us>"), "final", "another message"),
+        (mdn(mic="AAAA, sha256"), "final", "instead of"),
+        (mdn(mic=None), "final", "no MIC"),
+        (mdn(warning=DUPLICATE, mic=None), "final", "--as2-trust-duplicates"),
+        (mdn(code=400, error="decryption-failed"), "final", "current certificate"),
+        (mdn(code=503, error="busy"), "server", "503"),
+        (status(200), "final", "without a valid MDN"),
+        (status(200, "Content-Length: 9999999\r\n"), "final", "too large"),
+        (status(401), "login", "password"),
+        (status(307, "Location: /other\r\n"), "server", "redirects"),
+        (status(413), "final", "413"),
+        (lambda _: b"", "server", "lost"),
+        (lambda _: b"SSH-2.0\r\n", "server", "check the port"),
+    ],
+)
 def test_any_other_reply_fails_with_its_cause(reply: Reply, fault: str, cause: str) -> None:
     result = Exchange(reply).result
     assert (result.state, result.fault) == ("failed", fault) and cause in result.detail

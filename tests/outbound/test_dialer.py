@@ -51,9 +51,14 @@ async def test_the_first_address_that_answers_is_used_with_keepalive(dial, port)
 
 
 @pytest.mark.parametrize("dial", [blocking, in_the_node])
-@pytest.mark.parametrize("addresses, cause", [
-    ([SILENT, CLOSED], "refuses the connection"), ([CLOSED, SILENT], "does not answer"),
-    ([CLOSED] * dialer.MAX_ADDRESSES + [OPEN], "refuses the connection")])
+@pytest.mark.parametrize(
+    "addresses, cause",
+    [
+        ([SILENT, CLOSED], "refuses the connection"),
+        ([CLOSED, SILENT], "does not answer"),
+        ([CLOSED] * dialer.MAX_ADDRESSES + [OPEN], "refuses the connection"),
+    ],
+)
 async def test_the_failure_of_the_last_address_is_reported(dial, addresses, cause, port):
     with pytest.raises(Failed, match=f"^host:{port} {cause}; check"):
         await dial(addresses, port)

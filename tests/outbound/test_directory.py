@@ -50,13 +50,17 @@ def remote(endpoint: Endpoint) -> Iterator[Remote]:
 
 
 def files(root: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*")
-            if path.is_file() and path.name != MARKER}
+    return {
+        str(path.relative_to(root)): path.read_bytes()
+        for path in root.rglob("*")
+        if path.is_file() and path.name != MARKER
+    }
 
 
 def failing(number: int) -> Callable[..., None]:
     def fail(*_: object, **__: object) -> None:
         raise OSError(number, os.strerror(number))
+
     return fail
 
 
@@ -118,7 +122,9 @@ def test_a_listing_has_only_regular_files_and_the_directories_of_users(root: Pat
     assert sorted(remote.entries(b"")) == [
         Entry(b"a", False, 3, 1000, ctime_ns=(root / "a").stat().st_ctime_ns),
         Entry(b"fifo", False, 0, None, left_out="it is not a regular file"),
-        Entry(b"link", False, 0, None, left_out=directory.LINK), Entry(b"sub", True, 0, None)]
+        Entry(b"link", False, 0, None, left_out=directory.LINK),
+        Entry(b"sub", True, 0, None),
+    ]
     with pytest.raises(FileError, match="not a regular file"):
         list(remote.read(b"fifo", Entry(b"fifo", False, 0, None)))
 
@@ -145,7 +151,8 @@ def test_a_file_that_is_rewritten_with_its_size_and_mtime_is_not_removed(root: P
 
 @pytest.mark.parametrize("lacks", ["nothing", "rename flags", "hard links too"])
 def test_a_move_or_push_never_replaces_an_existing_file(
-        root: Path, endpoint: Endpoint, remote: Remote, lacks: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    root: Path, endpoint: Endpoint, remote: Remote, lacks: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if lacks != "nothing":
         monkeypatch.setattr(mount, "_RENAMEAT2", None)
     if lacks == "hard links too":
@@ -175,8 +182,9 @@ def test_another_file_is_replaced_only_if_asked(root: Path, endpoint: Endpoint, 
 
 
 @pytest.mark.parametrize(("is_temporary", "overwrite"), [(True, False), (True, True), (False, False), (False, True)])
-def test_a_push_that_is_killed_at_any_step_is_completed(root: Path, endpoint: Endpoint, is_temporary: bool,
-                                                        overwrite: bool) -> None:
+def test_a_push_that_is_killed_at_any_step_is_completed(
+    root: Path, endpoint: Endpoint, is_temporary: bool, overwrite: bool
+) -> None:
     for last in itertools.count():
         event, requests = Event(endpoint, LARGE[:1100_000], b"a", overwrite, is_temporary), itertools.count()
 
@@ -194,8 +202,9 @@ def test_a_push_that_is_killed_at_any_step_is_completed(root: Path, endpoint: En
         (root / "a").unlink()
 
 
-def test_a_leftover_is_read_back_completely_before_it_is_continued(root: Path, endpoint: Endpoint,
-                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leftover_is_read_back_completely_before_it_is_continued(
+    root: Path, endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(push_link, "READ_BACK_SHARE", 0)
     (event := Event(endpoint, LARGE)).kill_at(2 << 20)
     with open(root / "in/.1.part", "r+b") as leftover:  # the crashed host had not written these bytes
@@ -205,7 +214,8 @@ def test_a_leftover_is_read_back_completely_before_it_is_continued(root: Path, e
 
 
 def test_the_file_is_synced_before_its_rename_and_the_directories_afterwards(
-        root: Path, endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch) -> None:
+    root: Path, endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch
+) -> None:
     synced: list[str] = []
     monkeypatch.setattr(os, "fsync", lambda file: synced.append(os.readlink(f"/proc/self/fd/{file}")))
     for name in (".1.part", "a.csv"):  # the second push finds an equal file
@@ -215,10 +225,13 @@ def test_the_file_is_synced_before_its_rename_and_the_directories_afterwards(
 
 
 @pytest.mark.parametrize("is_temporary", [True, False])
-@pytest.mark.parametrize(("call", "number", "advice"), [
-    ("pwrite", errno.ENOSPC, "free space"), ("fsync", errno.ESTALE, "file server"), ("close", errno.EDQUOT, "quota")])
+@pytest.mark.parametrize(
+    ("call", "number", "advice"),
+    [("pwrite", errno.ENOSPC, "free space"), ("fsync", errno.ESTALE, "file server"), ("close", errno.EDQUOT, "quota")],
+)
 def test_a_file_whose_write_has_failed_is_removed_and_sent_again(
-        root: Path, endpoint: Endpoint, is_temporary: bool, call: str, number: int, advice: str) -> None:
+    root: Path, endpoint: Endpoint, is_temporary: bool, call: str, number: int, advice: str
+) -> None:
     real, event = getattr(os, call), Event(endpoint, is_temporary=is_temporary)
 
     def fail_for_files(file: int, *arguments: Any) -> None:
@@ -249,7 +262,8 @@ def test_a_locked_target_is_retried_and_a_forbidden_name_is_not(root: Path, endp
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOENT])
 def test_a_name_that_smb_refuses_with_a_vague_error_is_explained_and_leaves_no_file(
-        root: Path, endpoint: Endpoint, number: int) -> None:
+    root: Path, endpoint: Endpoint, number: int
+) -> None:
     event = Event(endpoint, target=b"12:30.csv", overwrite=True)
     with pytest.MonkeyPatch.context() as patch, pytest.raises(RemoteError, match="SMB does not allow : in names"):
         patch.setattr(os, "rename", failing(number))

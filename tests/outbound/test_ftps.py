@@ -59,7 +59,8 @@ def test_pasv_is_used_from_the_moment_that_the_port_of_epsv_is_blocked(server: S
         blocked.bind((HOST, 0))
         server.script["EPSV"] = f"229 Passive (|||{blocked.getsockname()[1]}|)"
         server.script["PASV"] = lambda session, _: "227 Passive (127,0,0,1,{},{})".format(
-            *divmod(session.listener.getsockname()[1], 256))
+            *divmod(session.listener.getsockname()[1], 256)
+        )
         with closing(remote.read(b"a", A)) as abandoned:  # which ends the control connection
             next(abandoned)
         assert read(remote) == CONTENT
@@ -193,8 +194,12 @@ def test_what_vsftpd_may_not_read_is_neither_missing_nor_empty(ftps_partner: Dir
     with closing(connect(ftps_partner.endpoint)) as remote:
         secret = remote.stat(b"secret")
         assert secret is not None
-        for operation in (lambda: remote.stat(b"closed/a"), lambda: list(remote.entries(b"closed")),
-                          lambda: list(remote.entries(b"blind")), lambda: next(remote.read(b"secret", secret))):
+        for operation in (
+            lambda: remote.stat(b"closed/a"),
+            lambda: list(remote.entries(b"closed")),
+            lambda: list(remote.entries(b"blind")),
+            lambda: next(remote.read(b"secret", secret)),
+        ):
             with pytest.raises(FileError, match="refuses to .* rights"):
                 operation()
     for name in modes:
@@ -230,8 +235,10 @@ def test_nothing_is_sent_without_tls(server: ScriptedServer) -> None:
         connect(server.endpoint)
 
 
-@pytest.mark.parametrize(("piece", "cause"), [(b"250-more\r\n" * 1000, "does not end"), (b"x" * 10_000, "too long"),
-                                              (b"150 Soon\r\n", "do not end")])
+@pytest.mark.parametrize(
+    ("piece", "cause"),
+    [(b"250-more\r\n" * 1000, "does not end"), (b"x" * 10_000, "too long"), (b"150 Soon\r\n", "do not end")],
+)
 def test_an_endless_reply_is_cut_off(server: ScriptedServer, remote: Remote, piece: bytes, cause: str) -> None:
     def endless(session: Session, _: str) -> None:
         while True:
@@ -243,8 +250,9 @@ def test_an_endless_reply_is_cut_off(server: ScriptedServer, remote: Remote, pie
 
 
 @pytest.mark.parametrize(("pause_s", "piece", "cause"), [(0, b"x" * 10_000, "more than"), (0.01, b"x", "too slow")])
-def test_an_endless_or_dripping_listing_is_cut_off(server: ScriptedServer, remote: Remote, pause_s: float, piece: bytes,
-                                                   cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_endless_or_dripping_listing_is_cut_off(
+    server: ScriptedServer, remote: Remote, pause_s: float, piece: bytes, cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def endless(session: Session, _: str) -> None:
         with session.accept() as data:
             while not threading.Event().wait(pause_s):

@@ -25,33 +25,47 @@ FILE, DIRECTORY, LINK, SPECIAL = Kind.FILE, Kind.DIRECTORY, Kind.LINK, Kind.SPEC
 DATA_SETS = "Volume Unit    Referred Ext Used Recfm Lrecl BlkSz Dsorg Dsname"
 MEMBERS = " Name     VV.MM   Created       Changed      Size  Init   Mod   Id"
 FORMATS = {
-    "unix": [("total 12", None), ("-rw-r--r-- 1 ftp 50 2048 Jan 05  2024 a", ("a", FILE, 2048)),
-             ("-rw-r--r-- 1 ftp ftp 7 févr.  5 12:00 b", ("b", FILE, 7)),
-             ("lrwxrwxrwx 1 ftp ftp 1  5. Mär 2024 c -> b", ("c", LINK, 1))],
-    "windows": [("2024-01-05  12:00 PM         1,234 a b", ("a b", FILE, 1234)),
-                ("01/05/2024  12:00    <JUNCTION>     c", ("c", LINK, None)), ("    1 File(s)  1,234 bytes", None)],
-    "data sets": [(DATA_SETS, None),
-                  ("PRD001 3390   2024/01/05  1   15  FB      80 27920  PS  DAY.CSV", ("DAY.CSV", FILE, None)),
-                  ("PRD001 3390   **NONE**    1   15  FB      80 27920  PO-E  OUT", ("OUT", DIRECTORY, None)),
-                  ("Migrated                                                OLD", ("OLD", FILE, None)),
-                  ("Pseudo Directory                                        SUB", ("SUB", DIRECTORY, None)),
-                  ("PRD001 3390                                        VSAM KEYS", ("KEYS", SPECIAL, None)),
-                  ("                                                   GDG  DAILY", ("DAILY", SPECIAL, None))],
-    "members": [(MEMBERS, None),
-                ("PAY1      01.02 2024/01/05 2024/01/05 12:00    9    9     0 U", ("PAY1", FILE, None)),
-                ("PAY2", ("PAY2", FILE, None))],
-    "ibm i": [("ACME      123 01/05/24 12:00:00 *STMF      a b.csv", ("a b.csv", FILE, 123)),
-              ("ACME     8192 05.01.24 12:00:00 *DIR       sub/", ("sub", DIRECTORY, None)),
-              ("ACME    45056 01/05/24 12:00:00 *FILE      PAY", None),
-              ("ACME                            *MEM       PAY.DAY1", ("PAY.DAY1", FILE, None)),
-              ("ACME    45056 01/05/24 12:00:00 *FILE      SRC.FILE", ("SRC.FILE", DIRECTORY, None)),
-              ("ACME                            *MEM       SRC.FILE/A.MBR", None),
-              ("ACME    45056 01/05/24 12:00:00 *PGM       RUN.PGM", ("RUN.PGM", SPECIAL, None))],
-    "openvms": [("Directory DISK$1:[ACME]", None),
-                ("DAY.CSV;2     3/4    5-JAN-2024 12:00:00  [ACME]  (RWED,RWED,,)", ("DAY.CSV;2", FILE, None)),
-                ("A_LONG_NAME_OF_A_DIRECTORY.DIR;1", ("A_LONG_NAME_OF_A_DIRECTORY", DIRECTORY, None)),
-                ("              1/4    5-JAN-2024 12:00:00  [ACME]  (RWE,RWE,,)", None),
-                ("Total of 2 files, 4/8 blocks", None)],
+    "unix": [
+        ("total 12", None),
+        ("-rw-r--r-- 1 ftp 50 2048 Jan 05  2024 a", ("a", FILE, 2048)),
+        ("-rw-r--r-- 1 ftp ftp 7 févr.  5 12:00 b", ("b", FILE, 7)),
+        ("lrwxrwxrwx 1 ftp ftp 1  5. Mär 2024 c -> b", ("c", LINK, 1)),
+    ],
+    "windows": [
+        ("2024-01-05  12:00 PM         1,234 a b", ("a b", FILE, 1234)),
+        ("01/05/2024  12:00    <JUNCTION>     c", ("c", LINK, None)),
+        ("    1 File(s)  1,234 bytes", None),
+    ],
+    "data sets": [
+        (DATA_SETS, None),
+        ("PRD001 3390   2024/01/05  1   15  FB      80 27920  PS  DAY.CSV", ("DAY.CSV", FILE, None)),
+        ("PRD001 3390   **NONE**    1   15  FB      80 27920  PO-E  OUT", ("OUT", DIRECTORY, None)),
+        ("Migrated                                                OLD", ("OLD", FILE, None)),
+        ("Pseudo Directory                                        SUB", ("SUB", DIRECTORY, None)),
+        ("PRD001 3390                                        VSAM KEYS", ("KEYS", SPECIAL, None)),
+        ("                                                   GDG  DAILY", ("DAILY", SPECIAL, None)),
+    ],
+    "members": [
+        (MEMBERS, None),
+        ("PAY1      01.02 2024/01/05 2024/01/05 12:00    9    9     0 U", ("PAY1", FILE, None)),
+        ("PAY2", ("PAY2", FILE, None)),
+    ],
+    "ibm i": [
+        ("ACME      123 01/05/24 12:00:00 *STMF      a b.csv", ("a b.csv", FILE, 123)),
+        ("ACME     8192 05.01.24 12:00:00 *DIR       sub/", ("sub", DIRECTORY, None)),
+        ("ACME    45056 01/05/24 12:00:00 *FILE      PAY", None),
+        ("ACME                            *MEM       PAY.DAY1", ("PAY.DAY1", FILE, None)),
+        ("ACME    45056 01/05/24 12:00:00 *FILE      SRC.FILE", ("SRC.FILE", DIRECTORY, None)),
+        ("ACME                            *MEM       SRC.FILE/A.MBR", None),
+        ("ACME    45056 01/05/24 12:00:00 *PGM       RUN.PGM", ("RUN.PGM", SPECIAL, None)),
+    ],
+    "openvms": [
+        ("Directory DISK$1:[ACME]", None),
+        ("DAY.CSV;2     3/4    5-JAN-2024 12:00:00  [ACME]  (RWED,RWED,,)", ("DAY.CSV;2", FILE, None)),
+        ("A_LONG_NAME_OF_A_DIRECTORY.DIR;1", ("A_LONG_NAME_OF_A_DIRECTORY", DIRECTORY, None)),
+        ("              1/4    5-JAN-2024 12:00:00  [ACME]  (RWE,RWE,,)", None),
+        ("Total of 2 files, 4/8 blocks", None),
+    ],
 }
 
 
@@ -110,13 +124,19 @@ def test_a_line_in_an_unknown_format_is_named_by_nlst_or_left_out(server: Script
 def test_links_and_special_files_are_recognized_in_mlsd(server: ScriptedServer) -> None:
     server.style = "mlsd"
     server.directories.add("/up")
-    server.script["MLSD"] = sending("type=cdir; /", "type=unknown;size=0; pipe", *(
-        f"type=OS.unix=slink:;size=1;modify=20240101000000; {name}" for name in ("a", "up", "dangling")))
+    server.script["MLSD"] = sending(
+        "type=cdir; /",
+        "type=unknown;size=0; pipe",
+        *(f"type=OS.unix=slink:;size=1;modify=20240101000000; {name}" for name in ("a", "up", "dangling")),
+    )
     server.script["MLST"] = "250-Begin\r\n type=OS.unix=slink:;size=1;modify=20240101000000; /a\r\n250 End"
     with closing(connect(server.endpoint)) as remote:
-        assert list(remote.entries(b"")) == [Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE), A,
-                                             Entry(b"up", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
-                                             Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK)]
+        assert list(remote.entries(b"")) == [
+            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
+            A,
+            Entry(b"up", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
+            Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
+        ]
         assert remote.stat(b"a") == A
 
 
@@ -136,8 +156,11 @@ def test_a_truncated_listing_is_reported_after_its_entries(server: ScriptedServe
 
 
 def test_truncation_is_recognized_in_other_languages_and_not_in_a_path() -> None:
-    for text, encoding in (("Anzeige auf 5 Einträge beschränkt.", "utf-8"), ("Sortie tronquee a 5 elements", "ascii"),
-                           ("Вывод обрезан до 5 совпадений", "koi8-r")):
+    for text, encoding in (
+        ("Anzeige auf 5 Einträge beschränkt.", "utf-8"),
+        ("Sortie tronquee a 5 elements", "ascii"),
+        ("Вывод обрезан до 5 совпадений", "koi8-r"),
+    ):
         assert parsing.says_truncated(text.encode(encoding).decode("latin-1"), 5)
     for text in ("5 matches total", "5 Einträge gesamt.", 'Transferred "/truncated"', "Sent /in/trunk, 900 bytes"):
         assert not parsing.says_truncated(parsing.without_path(b"/in/trunk", text), 5)
@@ -154,14 +177,19 @@ def test_an_empty_directory_is_distinguished_from_an_unreadable_one(server: Scri
             list(remote.entries(b""))
 
 
-@pytest.mark.parametrize(("style", "refusals", "entry"), [
-    ("unix", dict.fromkeys(("SIZE", "MDTM", "FEAT"), "500 Command not found"), A._replace(mtime=None)),
-    ("dos", {"SIZE": "550 Permission denied."}, A),
-    ("mlsd", {"MLSD": "550 Not for this user", "LIST": "502 No"}, A),
-    ("mlsd", {"MLST": "502 No", "MDTM": "502 No"}, A),
-    ("unix", dict.fromkeys(("LIST", "SIZE", "MDTM"), "502 No"), Entry(b"a", False, 0, None))])
-def test_a_file_is_taken_whichever_commands_the_server_lacks(server: ScriptedServer, style: str, refusals: dict,
-                                                             entry: Entry) -> None:
+@pytest.mark.parametrize(
+    ("style", "refusals", "entry"),
+    [
+        ("unix", dict.fromkeys(("SIZE", "MDTM", "FEAT"), "500 Command not found"), A._replace(mtime=None)),
+        ("dos", {"SIZE": "550 Permission denied."}, A),
+        ("mlsd", {"MLSD": "550 Not for this user", "LIST": "502 No"}, A),
+        ("mlsd", {"MLST": "502 No", "MDTM": "502 No"}, A),
+        ("unix", dict.fromkeys(("LIST", "SIZE", "MDTM"), "502 No"), Entry(b"a", False, 0, None)),
+    ],
+)
+def test_a_file_is_taken_whichever_commands_the_server_lacks(
+    server: ScriptedServer, style: str, refusals: dict, entry: Entry
+) -> None:
     server.style, server.script = style, refusals
     server.files["/b"] = CONTENT
     with closing(connect(server.endpoint)) as remote:
@@ -170,19 +198,22 @@ def test_a_file_is_taken_whichever_commands_the_server_lacks(server: ScriptedSer
 
 
 def test_a_mailbox_without_paths_and_cwd_is_usable(server: ScriptedServer, remote: Remote) -> None:
-    server.script = {"CWD": "502 Not implemented",
-                     **{verb: by_name(getattr(Session, f"do_{verb}")) for verb in ("SIZE", "MDTM", "RETR", "DELE")}}
+    server.script = {
+        "CWD": "502 Not implemented",
+        **{verb: by_name(getattr(Session, f"do_{verb}")) for verb in ("SIZE", "MDTM", "RETR", "DELE")},
+    }
     assert list(remote.entries(b"")) == [A]
     assert take(remote, b"a", A) == CONTENT
 
 
 def test_data_sets_and_members_are_taken_from_z_os(server: ScriptedServer) -> None:
     """It has no slashes and no sizes, and accepts CWD to any name."""
+
     def cwd(session: Session, name: str) -> str:
         session.directory = "/" if name == "'ACME.'" else session.path(name)
         if session.directory == "/OUT":
-            return "250 The working directory \"ACME.OUT\" is a partitioned data set"
-        return "250 \"ACME.\" is the working directory name prefix."
+            return '250 The working directory "ACME.OUT" is a partitioned data set'
+        return '250 "ACME." is the working directory name prefix.'
 
     def listing(session: Session, argument: str) -> object:
         names = [name for directory, name in map(posixpath.split, server.files) if directory == session.directory]
@@ -192,9 +223,14 @@ def test_data_sets_and_members_are_taken_from_z_os(server: ScriptedServer) -> No
         return sending(*([MEMBERS, *names] if session.directory == "/OUT" else [DATA_SETS, *lines]))(session, "")
 
     server.files = {"/DAY.CSV": b"data set", "/OUT/PAY1": b"member"}
-    server.script = {"PWD": "257 \"'ACME.'\" is working directory.", "CWD": cwd, "LIST": listing,
-                     "RETR": by_name(Session.do_RETR), "DELE": by_name(Session.do_DELE),
-                     **dict.fromkeys(("SIZE", "MDTM"), "501 Not available for MVS data sets")}
+    server.script = {
+        "PWD": "257 \"'ACME.'\" is working directory.",
+        "CWD": cwd,
+        "LIST": listing,
+        "RETR": by_name(Session.do_RETR),
+        "DELE": by_name(Session.do_DELE),
+        **dict.fromkeys(("SIZE", "MDTM"), "501 Not available for MVS data sets"),
+    }
     with closing(connect(server.endpoint)) as remote:
         [data_set], [member] = remote.entries(b""), remote.entries(b"OUT")
         assert (data_set, member) == (Entry(b"DAY.CSV", False, 0, None), Entry(b"PAY1", False, 0, None))

@@ -47,8 +47,9 @@ async def push(endpoint: Endpoint) -> None:
     async def resolved(name: str) -> Endpoint:
         return endpoint
 
-    await do("push", replace(job(b"a", b"content"), endpoint=resolved), connection="bank", server="", user="",
-             host_key="")
+    await do(
+        "push", replace(job(b"a", b"content"), endpoint=resolved), connection="bank", server="", user="", host_key=""
+    )
 
 
 def old_tls(version: ssl.TLSVersion, ciphers: str) -> ssl.SSLContext:
@@ -63,14 +64,22 @@ def old_tls(version: ssl.TLSVersion, ciphers: str) -> ssl.SSLContext:
 async def test_an_old_ssh_server_needs_the_legacy_algorithms_option(tmp_path: Path) -> None:
     has_dsa = b"ssh-dss" in subprocess.check_output(["ssh", "-Q", "key"])  # OpenSSH 10 has none
     signature = "ssh-dss" if has_dsa else "ssh-rsa"
-    settings = ["KexAlgorithms diffie-hellman-group1-sha1", "Ciphers 3des-cbc,aes128-cbc", "MACs hmac-md5",
-                f"HostKeyAlgorithms {signature}", f"PubkeyAcceptedAlgorithms {signature}"]
+    settings = [
+        "KexAlgorithms diffie-hellman-group1-sha1",
+        "Ciphers 3des-cbc,aes128-cbc",
+        "MACs hmac-md5",
+        f"HostKeyAlgorithms {signature}",
+        f"PubkeyAcceptedAlgorithms {signature}",
+    ]
     with Sshd(tmp_path, settings=settings, key_type="dsa" if has_dsa else "rsa") as sshd:
         partner = on_sshd(sshd)
-        endpoint = replace(partner.endpoint, host_keys=pins_in(sshd.host_key.read_text(), with_dsa=True),
-                           peek_limit_s=60)
-        text = (f"{OPTION} to accept them (it offers key exchange diffie-hellman-group1-sha1; host key {signature}; "
-                "cipher 3des-cbc, aes128-cbc; MAC hmac-md5)")
+        endpoint = replace(
+            partner.endpoint, host_keys=pins_in(sshd.host_key.read_text(), with_dsa=True), peek_limit_s=60
+        )
+        text = (
+            f"{OPTION} to accept them (it offers key exchange diffie-hellman-group1-sha1; host key {signature}; "
+            "cipher 3des-cbc, aes128-cbc; MAC hmac-md5)"
+        )
         assert handshake_error(endpoint).endswith(text)
         with pytest.raises(Failed, match=re.escape(text)):
             await push(endpoint)
@@ -89,12 +98,14 @@ def test_the_option_is_not_named_if_an_ssh_algorithm_is_unsupported(tmp_path: Pa
 def test_current_ssh_algorithms_are_preferred_and_may_need_no_mac() -> None:
     usual = algorithms.allowed()
     for current, extended in zip(usual, algorithms.allowed(legacy=True), strict=True):
-        assert extended[:len(current)] == current != extended
+        assert extended[: len(current)] == current != extended
     assert not any(algorithms.unmatched(usual._replace(macs=["unknown"]), usual))
 
 
-@pytest.mark.parametrize(("version", "cipher", "name"), [
-    (ssl.TLSVersion.TLSv1, "AES128-SHA", "TLSv1"), (ssl.TLSVersion.TLSv1_2, "CAMELLIA128-SHA", "TLSv1.2")])
+@pytest.mark.parametrize(
+    ("version", "cipher", "name"),
+    [(ssl.TLSVersion.TLSv1, "AES128-SHA", "TLSv1"), (ssl.TLSVersion.TLSv1_2, "CAMELLIA128-SHA", "TLSv1.2")],
+)
 def test_an_old_ftps_server_needs_the_legacy_algorithms_option(version: ssl.TLSVersion, cipher: str, name: str) -> None:
     with ScriptedServer(old_tls(version, cipher)) as server:
         assert f"{OPTION} to accept them (it offers {name} with {cipher};" in handshake_error(server.endpoint)
@@ -112,6 +123,7 @@ def test_the_option_is_not_named_after_another_failure_of_tls() -> None:
     with ScriptedServer(old_tls(ssl.TLSVersion.TLSv1_2, "NULL-SHA")) as server:
         assert OPTION not in handshake_error(server.endpoint) + handshake_error(legacy(server.endpoint))
     with ScriptedServer() as server:
+
         def fail_once(session: Session, argument: str) -> None:
             del server.script["AUTH"]
             session.reply("234 Proceed")

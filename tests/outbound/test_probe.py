@@ -68,16 +68,25 @@ def test_a_closed_port_fails_the_connect_step(each_partner: Partner, closed_port
 
 
 def test_a_port_of_another_protocol_fails_the_handshake_with_advice(
-        sftp_partner: Partner, ftps_partner: Partner, implicit_ftps_partner: Partner, s3_partner: Partner) -> None:
-    sftp, explicit, implicit, s3 = (replace(partner.endpoint, peek_limit_s=60)
-                                    for partner in (sftp_partner, ftps_partner, implicit_ftps_partner, s3_partner))
+    sftp_partner: Partner, ftps_partner: Partner, implicit_ftps_partner: Partner, s3_partner: Partner
+) -> None:
+    sftp, explicit, implicit, s3 = (
+        replace(partner.endpoint, peek_limit_s=60)
+        for partner in (sftp_partner, ftps_partner, implicit_ftps_partner, s3_partner)
+    )
     for endpoint in (explicit, implicit, s3):
         fails(endpoint, "handshake", "is an SSH server; use sftp://", port=sftp.port)
     fails(sftp, "handshake", "is an FTP server; use ftps://", port=explicit.port)
     fails(implicit, "handshake", "use explicit TLS", port=explicit.port)
     fails(explicit, "handshake", "whether the server uses implicit TLS", port=implicit.port, greeting_limit_s=0.01)
-    fails(s3, "handshake", "does not use TLS; check the port, or write http://", uses_tls=True, ca=CA_PEM,
-          peek_limit_s=0.01)
+    fails(
+        s3,
+        "handshake",
+        "does not use TLS; check the port, or write http://",
+        uses_tls=True,
+        ca=CA_PEM,
+        peek_limit_s=0.01,
+    )
     fails(sftp, "handshake", "check that this is an SFTP server", port=s3.port, peek_limit_s=0.01)
 
 
@@ -89,13 +98,18 @@ def test_an_unknown_host_key_is_shown_and_gets_no_login(sftp_partner: Partner, b
     assert "must-not-be-sent" not in (backup_sshd.folder / "log").read_text()
 
 
-@pytest.mark.parametrize(("certificate", "changes", "text"), [
-    ({"not_after": datetime(2020, 1, 1, tzinfo=UTC)}, {}, "has expired"),
-    ({}, {"host": "other.example.com"}, "not issued for other.example.com"),
-    ({}, {"ca": ""}, "not trusted .* give the CA"),
-    ({}, {"fingerprints": ["1" * 64]}, "not the pinned one")])
-def test_an_untrusted_certificate_is_shown_and_gets_no_login(certificate: dict[str, Any], changes: dict[str, Any],
-                                                             text: str) -> None:
+@pytest.mark.parametrize(
+    ("certificate", "changes", "text"),
+    [
+        ({"not_after": datetime(2020, 1, 1, tzinfo=UTC)}, {}, "has expired"),
+        ({}, {"host": "other.example.com"}, "not issued for other.example.com"),
+        ({}, {"ca": ""}, "not trusted .* give the CA"),
+        ({}, {"fingerprints": ["1" * 64]}, "not the pinned one"),
+    ],
+)
+def test_an_untrusted_certificate_is_shown_and_gets_no_login(
+    certificate: dict[str, Any], changes: dict[str, Any], text: str
+) -> None:
     with ScriptedServer(server_context(CA.issue_cert(HOST, **certificate))) as server:
         presented = fails(server.endpoint, "verify", text, **changes)
         assert set(server.commands) == {"AUTH TLS"}
@@ -116,16 +130,29 @@ def test_a_client_certificate_is_presented(tmp_path: Path) -> None:
     client = CA.issue_cert("client.example.com")
     options = {"require_cert": "YES", "validate_cert": "YES", "ca_certs_file": str(tmp_path / "ca.pem")}
     with Vsftpd(tmp_path, ca=CA, options=options) as vsftpd:
-        endpoint = Endpoint(kind="ftps", host=HOST, port=vsftpd.port, addresses=[HOST], user=vsftpd.user,
-                            password=vsftpd.password, ca=CA_PEM)
+        endpoint = Endpoint(
+            kind="ftps",
+            host=HOST,
+            port=vsftpd.port,
+            addresses=[HOST],
+            user=vsftpd.user,
+            password=vsftpd.password,
+            ca=CA_PEM,
+        )
         assert not probing.probe(endpoint)["ok"]
-        assert probing.probe(replace(endpoint, client_certificate=client.cert_chain_pems[0].bytes().decode(),
-                                     key=client.private_key_pem.bytes().decode()))["ok"]
+        assert probing.probe(
+            replace(
+                endpoint,
+                client_certificate=client.cert_chain_pems[0].bytes().decode(),
+                key=client.private_key_pem.bytes().decode(),
+            )
+        )["ok"]
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_a_client_certificate_without_the_usage_is_named(tmp_path: Path, version: ssl.TLSVersion,
-                                                         monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_certificate_without_the_usage_is_named(
+    tmp_path: Path, version: ssl.TLSVersion, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def limited(ca: str) -> ssl.SSLContext:
         context = client_context(ca)
         context.maximum_version = version
@@ -136,16 +163,28 @@ def test_a_client_certificate_without_the_usage_is_named(tmp_path: Path, version
     usable = client.cert_chain_pems[0].bytes()
     options = {"require_cert": "YES", "validate_cert": "YES", "ca_certs_file": str(tmp_path / "ca.pem")}
     with Vsftpd(tmp_path, ca=CA, options=options) as vsftpd:
-        endpoint = Endpoint(kind="ftps", host=HOST, port=vsftpd.port, addresses=[HOST], user=vsftpd.user,
-                            password=vsftpd.password, ca=CA_PEM, key=client.private_key_pem.bytes().decode())
-        fails(endpoint, "handshake" if version == ssl.TLSVersion.TLSv1_2 else "login",
-              "; the client certificate lacks the usage clientAuth.*accept this one",
-              client_certificate=server_only(usable, CA.private_key_pem.bytes()).decode())
+        endpoint = Endpoint(
+            kind="ftps",
+            host=HOST,
+            port=vsftpd.port,
+            addresses=[HOST],
+            user=vsftpd.user,
+            password=vsftpd.password,
+            ca=CA_PEM,
+            key=client.private_key_pem.bytes().decode(),
+        )
+        fails(
+            endpoint,
+            "handshake" if version == ssl.TLSVersion.TLSv1_2 else "login",
+            "; the client certificate lacks the usage clientAuth.*accept this one",
+            client_certificate=server_only(usable, CA.private_key_pem.bytes()).decode(),
+        )
         fails(endpoint, "login", "and the password$", client_certificate=usable.decode(), password="wrong")
 
 
 def test_wrong_credentials_fail_the_login_step(
-        sftp_partner: Partner, ftps_partner: Partner, s3_partner: Partner) -> None:
+    sftp_partner: Partner, ftps_partner: Partner, s3_partner: Partner
+) -> None:
     fails(sftp_partner.endpoint, "login", "refused the login", key="", password="wrong")
     fails(ftps_partner.endpoint, "login", "530 Login incorrect.*check the user and the password", password="wrong")
     fails(s3_partner.endpoint, "login", "secret key does not match", password="wrong")
@@ -153,7 +192,8 @@ def test_wrong_credentials_fail_the_login_step(
 
 
 def test_a_missing_directory_or_bucket_is_named(
-        sftp_partner: DirectoryPartner, ftps_partner: DirectoryPartner, s3_partner: BucketPartner) -> None:
+    sftp_partner: DirectoryPartner, ftps_partner: DirectoryPartner, s3_partner: BucketPartner
+) -> None:
     for partner in (sftp_partner, ftps_partner):
         fails(partner.endpoint, "directory", "missing does not exist", directory="missing")
     fails(s3_partner.endpoint, "directory", "the bucket missing does not exist", bucket="missing")

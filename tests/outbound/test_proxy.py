@@ -52,6 +52,7 @@ def closed_port() -> Iterator[int]:
 @contextmanager
 def scripted(reply: bytes, *, hangs: bool = False) -> Iterator[int]:
     """Yields the port of a server that sends one client the reply in one packet, and connects to nothing."""
+
     def serve() -> None:
         with server.accept()[0] as client:
             client.sendall(reply)
@@ -83,23 +84,38 @@ async def in_the_node(url: str, host: str, port: int, limit_s: float = 60) -> by
 
 
 @pytest.mark.parametrize("dial", [blocking, in_the_node])
-@pytest.mark.parametrize(("scheme", "reply"), [
-    ("http", b"HTTP/1.1 200 OK\r\nVia: 1.1 squid\r\nContent-Length: 9\r\n\r\n"), ("http", b"HTTP/1.0 200\n\n"),
-    ("http", b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n"), ("socks5", SOCKS_OK + b"\x01" + bytes(6)),
-    ("socks5", SOCKS_OK + b"\x04" + bytes(18)), ("socks5h", SOCKS_OK + b"\x03\x02ab\x00\x00")])
+@pytest.mark.parametrize(
+    ("scheme", "reply"),
+    [
+        ("http", b"HTTP/1.1 200 OK\r\nVia: 1.1 squid\r\nContent-Length: 9\r\n\r\n"),
+        ("http", b"HTTP/1.0 200\n\n"),
+        ("http", b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n"),
+        ("socks5", SOCKS_OK + b"\x01" + bytes(6)),
+        ("socks5", SOCKS_OK + b"\x04" + bytes(18)),
+        ("socks5h", SOCKS_OK + b"\x03\x02ab\x00\x00"),
+    ],
+)
 async def test_a_greeting_in_the_packet_of_the_proxys_reply_is_not_lost(dial: Any, scheme: str, reply: bytes) -> None:
     with scripted(reply + BANNER) as port:
         assert await dial(f"{scheme}://{HOST}:{port}", "partner.test", 22) == BANNER
 
 
 @pytest.mark.parametrize("dial", [blocking, in_the_node])
-@pytest.mark.parametrize(("scheme", "reply", "cause"), [
-    ("http", b"HTTP/1.1 403 No\r\n\r\n", "403: it denies access to partner.test:22; .*only to port 443"),
-    ("http", BANNER, "no valid reply.*an HTTP proxy"), ("http", b"HTTP/1.1 200 OK\r\n", "no valid reply"),
-    ("http", b"HTTP/1.1 100 Continue\r\n\r\n" * 1400, "no valid reply"), ("http", b"", "no valid reply"),
-    ("socks5", b"HTTP/1.1 400 Bad\r\n\r\n", "no valid reply.*a SOCKS5 proxy"),
-    ("socks5", b"\x05\x00\x05\x02", "code 2: it denies access"), ("socks5", b"\x05\x00\x05\x63", "code 99"),
-    ("socks5", SOCKS_OK + b"\x09\x00", "no valid reply")], ids=range(9))
+@pytest.mark.parametrize(
+    ("scheme", "reply", "cause"),
+    [
+        ("http", b"HTTP/1.1 403 No\r\n\r\n", "403: it denies access to partner.test:22; .*only to port 443"),
+        ("http", BANNER, "no valid reply.*an HTTP proxy"),
+        ("http", b"HTTP/1.1 200 OK\r\n", "no valid reply"),
+        ("http", b"HTTP/1.1 100 Continue\r\n\r\n" * 1400, "no valid reply"),
+        ("http", b"", "no valid reply"),
+        ("socks5", b"HTTP/1.1 400 Bad\r\n\r\n", "no valid reply.*a SOCKS5 proxy"),
+        ("socks5", b"\x05\x00\x05\x02", "code 2: it denies access"),
+        ("socks5", b"\x05\x00\x05\x63", "code 99"),
+        ("socks5", SOCKS_OK + b"\x09\x00", "no valid reply"),
+    ],
+    ids=range(9),
+)
 async def test_any_other_reply_names_the_proxy_and_the_cause(dial: Any, scheme: str, reply: bytes, cause: str) -> None:
     with scripted(reply) as port, pytest.raises(ProxyError, match=f"^the proxy {HOST}:{port} .*{cause}"):
         await dial(f"{scheme}://{HOST}:{port}", "partner.test", 22)
@@ -119,9 +135,11 @@ def test_the_url_for_a_child_process_keeps_any_password_and_no_text_shows_it() -
 
 @pytest.mark.slow
 async def test_a_real_proxy_explains_its_refusals(proxy: RealProxy, closed_port: int) -> None:
-    for url, cause in ((f"{proxy.scheme}://{proxy.address}", "requires authentication"),
-                       (proxy.secret_url.replace(PASSWORD, "wrong"), "rejected the user name or password"),
-                       (proxy.secret_url, f"cannot reach {HOST}:{closed_port}|code 5: {HOST}:{closed_port} refuses")):
+    for url, cause in (
+        (f"{proxy.scheme}://{proxy.address}", "requires authentication"),
+        (proxy.secret_url.replace(PASSWORD, "wrong"), "rejected the user name or password"),
+        (proxy.secret_url, f"cannot reach {HOST}:{closed_port}|code 5: {HOST}:{closed_port} refuses"),
+    ):
         with pytest.raises(ProxyError, match=f"^the proxy {proxy.address} .*({cause})"):
             await blocking(url, HOST, closed_port)
 
@@ -144,8 +162,10 @@ def test_each_kind_of_server_is_read_and_written_through_a_proxy(each_partner: P
 @pytest.mark.slow
 def test_a_failed_proxy_is_never_bypassed(each_partner: Partner, closed_port: int, tmp_path: Path) -> None:
     with Tinyproxy(tmp_path, ["ConnectPort 443"]) as strict:
-        for url, text in ((f"socks5://{HOST}:{closed_port}", f"the proxy {HOST}:{closed_port} refuses the connection"),
-                          (strict.secret_url, f"the proxy {strict.address} answered 403")):
+        for url, text in (
+            (f"socks5://{HOST}:{closed_port}", f"the proxy {HOST}:{closed_port} refuses the connection"),
+            (strict.secret_url, f"the proxy {strict.address} answered 403"),
+        ):
             failed: Any = probe(replace(each_partner.endpoint, proxy=url))["failed"]
             assert failed["step"] == "connect" and failed["text"].startswith(text)
 
@@ -172,24 +192,32 @@ def test_an_ftps_push_that_the_proxy_cuts_names_it_and_is_resumed(ftps_partner: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", ["minio", "backup_sshd"])
-def test_a_backup_location_is_reached_through_a_proxy(server: str, proxy: RealProxy,
-                                                      request: pytest.FixtureRequest) -> None:
+def test_a_backup_location_is_reached_through_a_proxy(
+    server: str, proxy: RealProxy, request: pytest.FixtureRequest
+) -> None:
     location, before = request.getfixturevalue(server).target().location, proxy.tunnels()
     with closing(open_storage(location, resolve=lambda *_: Route([HOST], proxy.secret_url))) as storage:
         storage.put("config", b"x")
         assert storage.get("config") == b"x" and proxy.tunnels() > before
     wrong = Route([HOST], proxy.secret_url.replace(PASSWORD, "wrong"))
-    with (closing(open_storage(location, resolve=lambda *_: wrong)) as storage,
-          pytest.raises(StorageError, match=f"cannot read config: the proxy {proxy.address} .*rejected the user")):
+    with (
+        closing(open_storage(location, resolve=lambda *_: wrong)) as storage,
+        pytest.raises(StorageError, match=f"cannot read config: the proxy {proxy.address} .*rejected the user"),
+    ):
         storage.get("config")
 
 
 @pytest.mark.slow
 async def test_a_push_without_a_connection_and_its_scan_of_the_host_key_use_the_proxy(
-        sftp_partner: DirectoryPartner, tmp_path: Path) -> None:
+    sftp_partner: DirectoryPartner, tmp_path: Path
+) -> None:
     endpoint = sftp_partner.endpoint
-    options = {"server": sftp_partner.address, "user": endpoint.user, "key": endpoint.key,
-               "to": f"{endpoint.directory}/"}
+    options = {
+        "server": sftp_partner.address,
+        "user": endpoint.user,
+        "key": endpoint.key,
+        "to": f"{endpoint.directory}/",
+    }
     with Microsocks(tmp_path) as socks:
         await do("push", job(**socks.settings), host_key=endpoint.host_keys[0], **options)
         assert sftp_partner.files() == {"a.csv": b"content"} and socks.tunnels() == 1

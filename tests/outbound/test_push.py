@@ -96,26 +96,40 @@ def test_another_member_continues_a_file_on_vsftpd(ftps_partner: DirectoryPartne
     assert ftps_partner.names() == ["in/a.csv"]
 
 
-@pytest.mark.parametrize(("script", "resumes"), [
-    ({}, True), ({"RETR": "550 Denied"}, True), ({"REST": "502 No"}, False), ({"REST": "350 Ignored"}, False),
-    ({"REST": "350 Ignored", **dict.fromkeys(("MLST", "MLSD", "LIST", "SIZE"), "502 No")}, False)])
-def test_an_ftps_upload_resumes_where_the_server_can(server: ScriptedServer, script: dict[str, str], resumes: bool
-                                                     ) -> None:
-    event = Event(server.endpoint, content := LARGE[:3 << 20])
+@pytest.mark.parametrize(
+    ("script", "resumes"),
+    [
+        ({}, True),
+        ({"RETR": "550 Denied"}, True),
+        ({"REST": "502 No"}, False),
+        ({"REST": "350 Ignored"}, False),
+        ({"REST": "350 Ignored", **dict.fromkeys(("MLST", "MLSD", "LIST", "SIZE"), "502 No")}, False),
+    ],
+)
+def test_an_ftps_upload_resumes_where_the_server_can(
+    server: ScriptedServer, script: dict[str, str], resumes: bool
+) -> None:
+    event = Event(server.endpoint, content := LARGE[: 3 << 20])
     event.kill_at(2 << 20)
     server.wait_until_idle()
-    server.files["/in/.1.part"] = content[:2 << 20]  # a reset connection may have lost any of it
+    server.files["/in/.1.part"] = content[: 2 << 20]  # a reset connection may have lost any of it
     server.stored_bytes = 0
     server.script |= script
     event.push()
     assert server.files == {TARGET: content} and (server.stored_bytes < len(content)) == resumes
 
 
-@pytest.mark.parametrize(("is_temporary", "overwrite", "is_collected"), tiers.scaled(
-    [(True, True, False), (True, False, True), (False, False, False)], [*itertools.product((True, False), repeat=3)]))
-def test_an_ftps_push_that_dies_at_any_step_delivers_once(server: ScriptedServer, is_temporary: bool, overwrite: bool,
-                                                          is_collected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("is_temporary", "overwrite", "is_collected"),
+    tiers.scaled(
+        [(True, True, False), (True, False, True), (False, False, False)], [*itertools.product((True, False), repeat=3)]
+    ),
+)
+def test_an_ftps_push_that_dies_at_any_step_delivers_once(
+    server: ScriptedServer, is_temporary: bool, overwrite: bool, is_collected: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """As in IIS, a rename replaces nothing. Only a collected file may need an administrator's decision."""
+
     def count(*_: object) -> None:
         if next(steps) == fatal_step:
             raise Killed
@@ -125,8 +139,14 @@ def test_an_ftps_push_that_dies_at_any_step_delivers_once(server: ScriptedServer
             arrivals.append(server.files.pop(path) if is_collected else server.files[path])
 
     send = Control._send
-    monkeypatch.setattr(Control, "_send", lambda control, line: (
-        line.startswith(("STOR", "RN", "DELE", "MLST", "QUIT")) and count(), send(control, line)))
+    monkeypatch.setattr(
+        Control,
+        "_send",
+        lambda control, line: (
+            line.startswith(("STOR", "RN", "DELE", "MLST", "QUIT")) and count(),
+            send(control, line),
+        ),
+    )
     server.rename_replaces, server.on_complete = False, on_complete
     for fatal_step in itertools.count():
         steps, arrivals = itertools.count(), []
@@ -192,9 +212,10 @@ def test_another_member_continues_a_multipart_upload(bucket: BucketPartner, s3_p
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_an_object_whose_creation_is_not_confirmed_is_not_sent_again(bucket: BucketPartner, s3_proxy: FaultyProxy,
-                                                                     is_large: bool) -> None:
-    event = Event(bucket.endpoint, LARGE[:PART_BYTES + 1] if is_large else b"content", overwrite=True)
+def test_an_object_whose_creation_is_not_confirmed_is_not_sent_again(
+    bucket: BucketPartner, s3_proxy: FaultyProxy, is_large: bool
+) -> None:
+    event = Event(bucket.endpoint, LARGE[: PART_BYTES + 1] if is_large else b"content", overwrite=True)
     s3_proxy.inject(LOSE_RESPONSE, method="POST" if is_large else "PUT", path="uploadId" * is_large, times=1)
     with pytest.raises(RemoteError, match="connection was lost"):
         event.push()
@@ -209,16 +230,18 @@ def test_an_object_whose_creation_is_not_confirmed_is_not_sent_again(bucket: Buc
 
 @pytest.mark.parametrize("is_large", [False, True])
 def test_an_existing_object_that_cannot_be_read_is_not_overwritten(
-        bucket: BucketPartner, s3_proxy: FaultyProxy, is_large: bool) -> None:
+    bucket: BucketPartner, s3_proxy: FaultyProxy, is_large: bool
+) -> None:
     bucket.put("in/a.csv", b"theirs")
     s3_proxy.inject(Answer(403), method="HEAD")
     with pytest.raises(PushError, match="exists and cannot be read"):
-        Event(bucket.endpoint, LARGE[:PART_BYTES + 1] if is_large else b"content").push()
+        Event(bucket.endpoint, LARGE[: PART_BYTES + 1] if is_large else b"content").push()
     assert bucket.files() == {"in/a.csv": b"theirs"} and bucket.unfinished_uploads() == 0
 
 
 def test_a_service_without_conditional_writes_must_allow_existence_checks(
-        bucket: BucketPartner, s3_proxy: FaultyProxy) -> None:
+    bucket: BucketPartner, s3_proxy: FaultyProxy
+) -> None:
     s3_proxy.inject(s3_error(501, "NotImplemented"), when=lambda request: "If-None-Match" in request.headers)
     s3_proxy.inject(Answer(403), method="HEAD", times=1)
     event = Event(bucket.endpoint)
@@ -228,10 +251,11 @@ def test_a_service_without_conditional_writes_must_allow_existence_checks(
     assert bucket.files() == {"in/a.csv": b"content"}
 
 
-@pytest.mark.parametrize(("method", "answer"), [("PUT", s3_error(403, "AccessDenied")),
-                                                ("POST", s3_error(200, "AccessDenied"))])
+@pytest.mark.parametrize(
+    ("method", "answer"), [("PUT", s3_error(403, "AccessDenied")), ("POST", s3_error(200, "AccessDenied"))]
+)
 def test_a_refused_upload_is_aborted(bucket: BucketPartner, s3_proxy: FaultyProxy, method: str, answer: Answer) -> None:
     s3_proxy.inject(answer, method=method, path="uploadId")
     with pytest.raises(RemoteError, match="allow s3:PutObject"):
-        Event(bucket.endpoint, LARGE[:PART_BYTES + 1]).push()
+        Event(bucket.endpoint, LARGE[: PART_BYTES + 1]).push()
     assert bucket.names() == [] and bucket.unfinished_uploads() == 0

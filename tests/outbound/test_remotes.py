@@ -22,8 +22,24 @@ from tests.support.repository.servers import Sshd
 
 pytestmark = pytest.mark.slow
 LARGE = os.urandom((5 << 20) + 17)
-NAMES = ["plain.csv", " leading", "trailing ", "two  spaces", "-la", "~", ".hidden", "*", "{a,b}[1]?", "a+b%20c&d=e#f",
-         "Grüße 名前", 'quote"; x', "a -> b", "1 Jan 01 12:00 date", "permission denied", "<x>"]
+NAMES = [
+    "plain.csv",
+    " leading",
+    "trailing ",
+    "two  spaces",
+    "-la",
+    "~",
+    ".hidden",
+    "*",
+    "{a,b}[1]?",
+    "a+b%20c&d=e#f",
+    "Grüße 名前",
+    'quote"; x',
+    "a -> b",
+    "1 Jan 01 12:00 date",
+    "permission denied",
+    "<x>",
+]
 
 
 @pytest.fixture
@@ -75,15 +91,19 @@ def test_a_file_that_has_changed_is_not_read_deleted_or_moved(each_partner: Part
     each_partner.put("a", b"old", mtime=1_000_000_000)
     old = entry_of(remote, b"a")
     each_partner.put("a", b"new", mtime=1_000_000_001)
-    for operation in (lambda: next(remote.read(b"a", old)), lambda: remote.delete(b"a", old),
-                      lambda: remote.move(b"a", b"b", old)):
+    for operation in (
+        lambda: next(remote.read(b"a", old)),
+        lambda: remote.delete(b"a", old),
+        lambda: remote.move(b"a", b"b", old),
+    ):
         with pytest.raises(Changed):
             operation()
     assert each_partner.files() == {"a": b"new"}
 
 
-def test_a_file_that_changes_during_a_read_is_not_taken(each_partner: Partner, remote: Remote,
-                                                        monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_that_changes_during_a_read_is_not_taken(
+    each_partner: Partner, remote: Remote, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(s3_objects, "RANGE_BYTES", 1 << 20)
     each_partner.put("a", LARGE, mtime=1_000_000_000)
     pieces = remote.read(b"a", entry_of(remote, b"a"))
@@ -101,8 +121,11 @@ def test_missing_files_and_directories_are_reported_as_not_found(each_partner: P
     entry = entry_of(remote, b"a")
     each_partner.remove("a")
     assert remote.stat(b"a") is None and remote.stat(b"no/such/directory") is None
-    for operation in (lambda: next(remote.read(b"a", entry)), lambda: remote.delete(b"a", entry),
-                      lambda: remote.move(b"a", b"b", entry)):
+    for operation in (
+        lambda: next(remote.read(b"a", entry)),
+        lambda: remote.delete(b"a", entry),
+        lambda: remote.move(b"a", b"b", entry),
+    ):
         with pytest.raises(NotFound):
             operation()
     if each_partner.endpoint.kind != S3:
@@ -119,8 +142,9 @@ def test_a_move_replaces_no_other_file(each_partner: Partner, remote: Remote) ->
     assert each_partner.files() == {"a": b"first", "done/a": b"other"}
 
 
-def test_a_listing_is_complete_or_truncated(each_partner: Partner, remote: Remote,
-                                            monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_listing_is_complete_or_truncated(
+    each_partner: Partner, remote: Remote, monkeypatch: pytest.MonkeyPatch
+) -> None:
     count = tiers.scaled(70, 2500)
     for number in range(count):
         each_partner.put(f"{number}", b"x" * number)
@@ -144,8 +168,10 @@ def test_only_links_to_files_are_followed_and_old_times_are_exact(kind: str, req
         assert sorted(remote.entries(b"")) == [
             Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
             link := Entry(b"link", False, 7, 1_000_000_007),
-            Entry(b"loop", True, 0, None, left_out=checks.LINK_TO_DIRECTORY), Entry(b"old", False, 7, 1_000_000_007),
-            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE)]
+            Entry(b"loop", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
+            Entry(b"old", False, 7, 1_000_000_007),
+            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
+        ]
         assert b"".join(remote.read(b"link", link)) == b"content"
         remote.delete(b"link", link)
         assert remote.stat(bytes(partner.directory / "old")) == Entry(b"old", False, 7, 1_000_000_007)
@@ -163,6 +189,8 @@ def test_a_refusal_or_an_outage_of_sshd_is_not_a_missing_file(tmp_path: Path) ->
 
 
 def test_the_ftps_client_imports_no_other_library() -> None:
-    code = ("import sys, raftmft.outbound.remote.probe, raftmft.outbound.remote.ftps\n"
-            "assert not {'asyncssh', 'botocore'} & set(sys.modules)")
+    code = (
+        "import sys, raftmft.outbound.remote.probe, raftmft.outbound.remote.ftps\n"
+        "assert not {'asyncssh', 'botocore'} & set(sys.modules)"
+    )
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -38,35 +38,53 @@ def entry_of(remote: Remote, path: bytes = b"a") -> Entry:
     return entry
 
 
-def test_a_listing_has_all_pages_and_no_placeholders(bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy
-                                                     ) -> None:
+def test_a_listing_has_all_pages_and_no_placeholders(
+    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy
+) -> None:
     for path in ("", "empty/", "b\x01 +", "c", "d/e"):
         bucket.put(path, b"")
     s3_proxy.page_size = 2
     assert {entry.name: entry.is_directory for entry in remote.entries(b"")} == {
-        b"a": False, b"b\x01 +": False, b"c": False, b"d": True, b"empty": True}
+        b"a": False,
+        b"b\x01 +": False,
+        b"c": False,
+        b"d": True,
+        b"empty": True,
+    }
     assert list(remote.entries(b"empty")) == []
 
 
 def test_a_listing_that_repeats_itself_ends(remote: Remote, s3_proxy: FaultyProxy) -> None:
-    s3_proxy.inject(Answer(200, b"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>again"
-                                b"</NextContinuationToken></ListBucketResult>"))
+    s3_proxy.inject(
+        Answer(
+            200,
+            b"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>again"
+            b"</NextContinuationToken></ListBucketResult>",
+        )
+    )
     for operation in (lambda: list(remote.entries(b"")), lambda: remote.stat(b"a")):
         with pytest.raises(RemoteError, match="does not end"):
             operation()
 
 
-def test_unusable_keys_are_left_out_and_a_listing_without_a_token_is_truncated(remote: Remote, s3_proxy: FaultyProxy
-                                                                               ) -> None:
+def test_unusable_keys_are_left_out_and_a_listing_without_a_token_is_truncated(
+    remote: Remote, s3_proxy: FaultyProxy
+) -> None:
     prefixes = "".join(f"<CommonPrefixes><Prefix>outbox/{name}/</Prefix></CommonPrefixes>" for name in ("", ".."))
     objects = "".join(f"<Contents><Key>outbox/{name}</Key><Size>1</Size></Contents>" for name in ("", ".", "a"))
-    s3_proxy.inject(Answer(200, f"<ListBucketResult><IsTruncated>true</IsTruncated>{prefixes}{objects}"
-                                "</ListBucketResult>".encode()))
+    s3_proxy.inject(
+        Answer(200, f"<ListBucketResult><IsTruncated>true</IsTruncated>{prefixes}{objects}</ListBucketResult>".encode())
+    )
     entries: list[Entry] = []
     with pytest.raises(Truncated, match="cannot continue"):
         entries.extend(remote.entries(b""))
     assert [(entry.name, entry.is_directory, bool(entry.left_out)) for entry in entries] == [
-        (b"/", True, True), (b"..", True, True), (b"/", False, True), (b".", False, True), (b"a", False, False)]
+        (b"/", True, True),
+        (b"..", True, True),
+        (b"/", False, True),
+        (b".", False, True),
+        (b"a", False, False),
+    ]
     assert "begin with outbox// " in entries[0].left_out
 
 
@@ -82,21 +100,26 @@ def test_a_cut_response_is_requested_again_and_a_wrong_one_is_refused(remote: Re
         next(remote.read(b"a", entry))
 
 
-@pytest.mark.parametrize("answer", [s3_error(403, "AccessDenied"), s3_error(404, "NoSuchBucket"), Answer(404),
-                                    s3_error(503, "SlowDown")])
+@pytest.mark.parametrize(
+    "answer", [s3_error(403, "AccessDenied"), s3_error(404, "NoSuchBucket"), Answer(404), s3_error(503, "SlowDown")]
+)
 def test_a_refusal_or_an_outage_is_not_a_missing_file(remote: Remote, s3_proxy: FaultyProxy, answer: Answer) -> None:
     entry = entry_of(remote)
     s3_proxy.inject(answer)
-    for operation in (lambda: remote.stat(b"a"), lambda: list(remote.entries(b"")),
-                      lambda: next(remote.read(b"a", entry))):
+    for operation in (
+        lambda: remote.stat(b"a"),
+        lambda: list(remote.entries(b"")),
+        lambda: next(remote.read(b"a", entry)),
+    ):
         with pytest.raises(RemoteError) as failure:
             operation()
         assert not isinstance(failure.value, NotFound)
 
 
 @pytest.mark.parametrize("answer", [s3_error(200, "InternalError"), s3_error(200, "AccessDenied"), Answer(200, b"  ")])
-def test_a_copy_that_fails_after_its_status_deletes_nothing(bucket: BucketPartner, remote: Remote,
-                                                            s3_proxy: FaultyProxy, answer: Answer) -> None:
+def test_a_copy_that_fails_after_its_status_deletes_nothing(
+    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy, answer: Answer
+) -> None:
     s3_proxy.inject(answer, method="PUT")
     with pytest.raises(RemoteError):
         remote.move(b"a", b"done/a", entry_of(remote))
@@ -104,8 +127,9 @@ def test_a_copy_that_fails_after_its_status_deletes_nothing(bucket: BucketPartne
 
 
 @pytest.mark.parametrize("in_parts", [False, True])
-def test_an_interrupted_move_is_finished(bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy, in_parts: bool,
-                                         monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_move_is_finished(
+    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy, in_parts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     bucket.put("a", content := os.urandom((5 << 20) + 1 if in_parts else 10))
     monkeypatch.setattr(s3, "MAX_COPY_BYTES", 1000)
     monkeypatch.setattr(s3, "COPY_PART_BYTES", 5 << 20)

@@ -28,16 +28,19 @@ def creates_object(request: Request) -> bool:
 
 @pytest.fixture
 def bucket(s3_proxy: FaultyProxy) -> BucketPartner:
-    s3_proxy.inject(s3_error(403, "AccessDenied"),
-                    when=lambda sent: creates_object(sent) and HEADER not in sent.headers)
-    s3_proxy.inject(s3_error(400, "InvalidArgument"),
-                    when=lambda sent: HEADER in sent.headers and not creates_object(sent))
+    s3_proxy.inject(
+        s3_error(403, "AccessDenied"), when=lambda sent: creates_object(sent) and HEADER not in sent.headers
+    )
+    s3_proxy.inject(
+        s3_error(400, "InvalidArgument"), when=lambda sent: HEADER in sent.headers and not creates_object(sent)
+    )
     return on_minio(s3_proxy.minio, s3_proxy.port)
 
 
 @pytest.mark.parametrize(("sse", "key", "size"), [("AES256", "", 10), ("aws:kms", KMS_KEY, PART_BYTES + 1)])
-def test_pushed_and_moved_objects_are_encrypted(bucket: BucketPartner, s3_proxy: FaultyProxy, sse: str, key: str,
-                                                size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pushed_and_moved_objects_are_encrypted(
+    bucket: BucketPartner, s3_proxy: FaultyProxy, sse: str, key: str, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(pushing, "MIN_PART_BYTES", PART_BYTES)
     monkeypatch.setattr(s3, "MAX_COPY_BYTES", PART_BYTES)
     monkeypatch.setattr(s3, "COPY_PART_BYTES", PART_BYTES)
@@ -58,16 +61,24 @@ def test_pushed_and_moved_objects_are_encrypted(bucket: BucketPartner, s3_proxy:
             remote.move(b"a", b"done/a", entry)
         remote.move(b"a", b"done/a", entry)  # it recognizes its copy, whatever the ETag is
     assert bucket.files() == {"done/a": event.content} and bucket.unfinished_uploads() == 0
-    assert [(sent.headers[HEADER], sent.headers.get(f"{HEADER}-aws-kms-key-id", ""))
-            for sent in s3_proxy.requests if creates_object(sent)] == [(sse, key)] * 2
+    assert [
+        (sent.headers[HEADER], sent.headers.get(f"{HEADER}-aws-kms-key-id", ""))
+        for sent in s3_proxy.requests
+        if creates_object(sent)
+    ] == [(sse, key)] * 2
 
 
-@pytest.mark.parametrize(("status", "code", "message", "advice"), [
-    (403, "AccessDenied", "not authorized to perform: kms:Decrypt", "kms:Decrypt for the object's KMS key"),
-    (400, "KMS.DisabledException", "The key is disabled", "check the object's KMS key"),
-    (404, "kms:KeyNotFound", "", "check the object's KMS key")])
+@pytest.mark.parametrize(
+    ("status", "code", "message", "advice"),
+    [
+        (403, "AccessDenied", "not authorized to perform: kms:Decrypt", "kms:Decrypt for the object's KMS key"),
+        (400, "KMS.DisabledException", "The key is disabled", "check the object's KMS key"),
+        (404, "kms:KeyNotFound", "", "check the object's KMS key"),
+    ],
+)
 def test_an_object_that_cannot_be_decrypted_fails_alone_and_is_not_missing(
-        bucket: BucketPartner, s3_proxy: FaultyProxy, status: int, code: str, message: str, advice: str) -> None:
+    bucket: BucketPartner, s3_proxy: FaultyProxy, status: int, code: str, message: str, advice: str
+) -> None:
     bucket.put("a", b"content")
     s3_proxy.inject(s3_error(status, code, message), method="GET", path="outbox/a")
     with closing(connect(bucket.endpoint)) as remote, pytest.raises(FileError, match=advice) as failure:

@@ -74,8 +74,9 @@ def test_a_status_may_have_any_encoding_and_a_reply_may_be_padded(server: Script
     assert_pulled(server)
 
 
-@pytest.mark.parametrize("listed", [0, sftp.FILEXFER_ATTR_SIZE,
-                                    sftp.FILEXFER_ATTR_SIZE | sftp.FILEXFER_ATTR_PERMISSIONS])
+@pytest.mark.parametrize(
+    "listed", [0, sftp.FILEXFER_ATTR_SIZE, sftp.FILEXFER_ATTR_SIZE | sftp.FILEXFER_ATTR_PERMISSIONS]
+)
 def test_attributes_that_a_listing_lacks_are_requested(server: ScriptedSftp, listed: int) -> None:
     server.listed_flags = listed
     assert_pulled(server)

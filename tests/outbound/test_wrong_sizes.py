@@ -81,6 +81,7 @@ def test_s3_objects_are_read_to_their_end(s3_partner, monkeypatch):
     page_of = s3_objects.responses.page_of
     with closing(connect(s3_partner.endpoint)) as remote:
         for size in WRONG_SIZES:
+
             def misreport(body, size=size, **options):
                 element = b"" if size is None else b"<Size>%d</Size>" % size
                 return page_of(body.replace(b"<Size>%d</Size>" % len(CONTENT), element), **options)

@@ -71,8 +71,12 @@ def browser(parked_browser):
 def panel_tab(browser, cluster):
     """A tab in India, whose offset is no whole hour, and the list of its script errors and violations of the policy."""
     errors = []
-    with browser.new_context(base_url=cluster.node("n1")["admin"], timezone_id="Asia/Kolkata", locale="en-GB",
-                             viewport={"width": 1280, "height": 800}) as context:
+    with browser.new_context(
+        base_url=cluster.node("n1")["admin"],
+        timezone_id="Asia/Kolkata",
+        locale="en-GB",
+        viewport={"width": 1280, "height": 800},
+    ) as context:
         context.set_default_timeout(PATIENCE_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(error.stack))

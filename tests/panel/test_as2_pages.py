@@ -48,8 +48,12 @@ def test_a_partner_is_added_and_its_message_refusal_and_evidence_are_shown(page,
     do(page, "Add identity", {"Name": "main", "AS2 ID": "RAFTMFT", "Key size in bits": "2048"})
     peer.their_id, peer.their_certificate = "RAFTMFT", downloaded(page, "button", "Download").read_text()
     visit(page, "as2")
-    add_with_file(page, "Add partner", {"Name": "acme", "AS2 ID": "WRONG", "User": "edi", "Our identity": "main"},
-                  ssl.PEM_cert_to_DER_cert(peer.certificate_file.read_text()))
+    add_with_file(
+        page,
+        "Add partner",
+        {"Name": "acme", "AS2 ID": "WRONG", "User": "edi", "Our identity": "main"},
+        ssl.PEM_cert_to_DER_cert(peer.certificate_file.read_text()),
+    )
     expect(page.get_by_role("alert")).to_contain_text("Receiving is off")
     cluster.run("config", "set", "as2.enabled", "on")
     post(as2_url(cluster), peer.build("early", b"order"), cluster.ca)
@@ -120,8 +124,12 @@ def test_a_partner_is_added_and_its_message_refusal_and_evidence_are_shown(page,
 
 def test_an_imported_certificate_is_replaced_and_its_identity_removed(page, ann, peer):
     archive = pkcs12.serialize_key_and_certificates(
-        None, load_pem_private_key(peer.key_file.read_bytes(), None),
-        x509.load_pem_x509_certificate(peer.certificate_file.read_bytes()), None, BestAvailableEncryption(b"secret"))
+        None,
+        load_pem_private_key(peer.key_file.read_bytes(), None),
+        x509.load_pem_x509_certificate(peer.certificate_file.read_bytes()),
+        None,
+        BestAvailableEncryption(b"secret"),
+    )
     visit(page, "as2")
     add_with_file(page, "Add identity", {"Name": "moved", "AS2 ID": "MOVED", "Passphrase": "secret"}, archive)
     do(page, "Add certificate: moved", {"Key size in bits": "2048"})

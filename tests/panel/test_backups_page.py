@@ -26,9 +26,17 @@ def test_a_target_is_added_used_and_removed(page, cluster, tmp_path):
     cluster.sftp("n1", f"put {__file__} report\n")
     (tmp_path / "nas").mkdir()
     visit(page, "backups")
-    dialog = begin(page, "Add directory target", {
-        "Name": "nas", "Location": str(tmp_path / "nas"), "Passphrase": PASSPHRASE, "Confirm passphrase": "mistyped",
-        "Keep latest": "5"})
+    dialog = begin(
+        page,
+        "Add directory target",
+        {
+            "Name": "nas",
+            "Location": str(tmp_path / "nas"),
+            "Passphrase": PASSPHRASE,
+            "Confirm passphrase": "mistyped",
+            "Keep latest": "5",
+        },
+    )
     dialog.locator(".primary").click()
     expect(dialog.get_by_role("alert")).to_contain_text("do not match")
     assert not any((tmp_path / "nas").iterdir()) and PASSPHRASE not in dialog.inner_text()
@@ -41,8 +49,11 @@ def test_a_target_is_added_used_and_removed(page, cluster, tmp_path):
     assert (target["schedule"], target["keep"]["last"], target["keep"]["daily"]) == ("30 2 29 2 *", 5, 7)
     assert target["verify_every_s"] == 0
     new = "another passphrase of ours"
-    assert "now need the new passphrase" in do(page, "Change passphrase: nas", {
-        "Current passphrase": PASSPHRASE, "New passphrase": new, "Confirm passphrase": new})
+    assert "now need the new passphrase" in do(
+        page,
+        "Change passphrase: nas",
+        {"Current passphrase": PASSPHRASE, "New passphrase": new, "Confirm passphrase": new},
+    )
 
     visit(page, "cluster")
     expect(page.locator("dl div", has_text="Last good backup").first).to_contain_text("seconds ago")

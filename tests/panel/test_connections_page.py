@@ -10,8 +10,9 @@ from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row
 def test_a_server_is_trusted_by_its_fingerprint_and_used_in_a_rule(page, ann, cluster, ftps_partner, vsftpd):
     cluster.run("config", "set", "rules.allowed_hosts", ftps_partner.address)
     visit(page, "connections")
-    dialog = begin(page, "Add FTPS server", {"Name": "bank", "URL": ftps_partner.arguments[0],
-                                             "Password": vsftpd.password})
+    dialog = begin(
+        page, "Add FTPS server", {"Name": "bank", "URL": ftps_partner.arguments[0], "Password": vsftpd.password}
+    )
     dialog.get_by_role("button", name="Test", exact=True).click()
     expect(dialog.get_by_role("listitem").filter(has_text="Verify the server")).to_contain_text("failed")
     picture(page, "connection-test")

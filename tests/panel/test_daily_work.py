@@ -99,8 +99,9 @@ def test_the_panel_shows_files_copies_uploads_and_charts_and_drains_a_member(pag
         expect(page.locator("td.holders")).to_have_text(["n1, n2, n3"] * 3)
         page.get_by_role("main").get_by_role("link", name="Audit log").click()
         expect(row(page, "")).to_have_text([re.compile(f"{kind}.*/reports/may.csv") for kind in ("upload", "open")])
-        wait_for("a checkpoint",
-                 lambda: any(one["saved_bytes"] for one in told(cluster, "file", "list", "--uploading")))
+        wait_for(
+            "a checkpoint", lambda: any(one["saved_bytes"] for one in told(cluster, "file", "list", "--uploading"))
+        )
         visit(page, "uploads")
         expect(row(page, "/big.iso")).to_contain_text("iB")
         visit(page, "cluster")
@@ -166,8 +167,10 @@ def test_the_host_is_checked(page):
 
 @SHARED_TAB
 def test_downloaded_backups_and_audit_logs_pass_cli_verification(page, cluster):
-    for place, link, check in (("backups", "Download backup", ("backup", "verify")),
-                               ("audit", "Full log", ("audit", "verify", "--file"))):
+    for place, link, check in (
+        ("backups", "Download backup", ("backup", "verify")),
+        ("audit", "Full log", ("audit", "verify", "--file")),
+    ):
         visit(page, place)
         with page.expect_download() as download:
             page.get_by_role("link", name=link).click()
@@ -249,24 +252,44 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
     def shape(route):
         return re.sub(r"{\w+}|\?.*|/api/v1", "", route.lower())
 
-    api = {shape(f"{method} {path}"): about for path, methods in ann.ask("GET", "/api/v1/openapi.json").json[
-        "paths"].items() for method, about in methods.items()}
+    api = {
+        shape(f"{method} {path}"): about
+        for path, methods in ann.ask("GET", "/api/v1/openapi.json").json["paths"].items()
+        for method, about in methods.items()
+    }
     sent = {"post /backups": set()}  # a download
     sent["post /members//fault"] = {"kind", "seconds"}  # a step of raftmft drill, which needs SFTP clients
     sent["post /members//end-idle-sessions"] = set()  # a step of raftmft pre-stop
-    sent |= {"post /file/import": {"path", "source", "dry_run"}, "put /file/import/content": set(),  # for a local tree
-             "post /file/import/compare": {"tree", "restore_deleted", "paths", "stamps"},
-             "post /file/import/remove": {"tree", "dry_run", "paths", "stamps"},
-             "put /file/import/entries": set()}
+    sent |= {
+        "post /file/import": {"path", "source", "dry_run"},
+        "put /file/import/content": set(),  # for a local tree
+        "post /file/import/compare": {"tree", "restore_deleted", "paths", "stamps"},
+        "post /file/import/remove": {"tree", "dry_run", "paths", "stamps"},
+        "put /file/import/entries": set(),
+    }
     sent["post /rules//run"] = {"path", "dry_run", "resume"}  # one page of raftmft rule run
-    sent["post /user-import"] = {"findings", "dry_run", "sync", "source", "complete", "adopt", "restore_deleted",
-                                 "overwrite"}  # the panel sends the file to /panel/import
+    sent["post /user-import"] = {
+        "findings",
+        "dry_run",
+        "sync",
+        "source",
+        "complete",
+        "adopt",
+        "restore_deleted",
+        "overwrite",
+    }  # the panel sends the file to /panel/import
     rule = {*Rule.fields(), "steps", "failure_steps", "secrets"}  # the editor sends all but those for commands
-    sent |= {"post /rules": {*rule, "name"}, "patch /rules/": {*rule, "version"},
-             "post /rule-check": {*rule, "name", "new"} - {"actions", "on_failure", "secrets"},
-             "post /action-test": {"step", "rule", "inspect"}}
-    sent |= {"post /file/restores//start": set(), "delete /file/restores/": set(),  # later steps, in backup-jobs.js
-             "post /recreate/finish": {"kind", "name", "from", "enable", "snapshot", "complete"}}
+    sent |= {
+        "post /rules": {*rule, "name"},
+        "patch /rules/": {*rule, "version"},
+        "post /rule-check": {*rule, "name", "new"} - {"actions", "on_failure", "secrets"},
+        "post /action-test": {"step", "rule", "inspect"},
+    }
+    sent |= {
+        "post /file/restores//start": set(),
+        "delete /file/restores/": set(),  # later steps, in backup-jobs.js
+        "post /recreate/finish": {"kind", "name", "from", "enable", "snapshot", "complete"},
+    }
     for action in actions:
         words = tuple(shlex.split(action["command"]))
         (leaf,) = [leaf for leaf in LEAVES if words[: len(leaf)] == leaf]

@@ -9,16 +9,36 @@ from tests.support.cluster.harness import wait_for
 @ONE_NODE
 def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
     visit(page, "expectations")
-    form = begin(page, "Expect a file", {
-        "Name": "orders", "File names": "orders-{{date}}.csv", "From user": "demo", "Deadline": "6:00",
-        "Days": "Monday\nTuesday\nWednesday", "Time zone": "Europe/Berlin", "Do not import": "carnival",
-        "Holiday calendar": "25.12. Christmas\neaster+1 Easter Monday\neaster-48 Carnival", "Date offset": "-1",
-        "Days in the offset": "business"})
+    form = begin(
+        page,
+        "Expect a file",
+        {
+            "Name": "orders",
+            "File names": "orders-{{date}}.csv",
+            "From user": "demo",
+            "Deadline": "6:00",
+            "Days": "Monday\nTuesday\nWednesday",
+            "Time zone": "Europe/Berlin",
+            "Do not import": "carnival",
+            "Holiday calendar": "25.12. Christmas\neaster+1 Easter Monday\neaster-48 Carnival",
+            "Date offset": "-1",
+            "Days in the offset": "business",
+        },
+    )
     form.locator(".primary").click()
     expect(form.get_by_role("group", name="Left out")).to_contain_text("easter-48 Carnival")
     form.locator(".primary").click()
-    do(page, "Expect a download", {"Name": "invoices", "In folder": "/demo/out", "Collect within": "4h",
-                                   "Directory": "ready", "Exclude": "tmp\n.*"})
+    do(
+        page,
+        "Expect a download",
+        {
+            "Name": "invoices",
+            "In folder": "/demo/out",
+            "Collect within": "4h",
+            "Directory": "ready",
+            "Exclude": "tmp\n.*",
+        },
+    )
     expect(row(page, "invoices")).to_contain_text("in /demo/out/ready except tmp, .*")
     expect(row(page, "orders")).to_contain_text("by 06:00 mon-wed Europe/Berlin")
     expect(row(page, "invoices")).to_contain_text("collected within 4 hours")

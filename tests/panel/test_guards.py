@@ -91,12 +91,26 @@ def test_an_invitation_works_once(cluster):
 def test_a_refusal_does_not_say_what_was_wrong_but_the_audit_log_does(cluster):
     person = Person(cluster).enrolled()
     assert person.sign_in(code=(used := code(person.seed, 1))).status == 200
-    answers = [person.sign_in("n2", **wrong) for wrong in (
-        {"code": used}, {"code": code(person.seed, 9)}, {"password": PASSWORD + "!"}, {"name": "nobody"})]
+    answers = [
+        person.sign_in("n2", **wrong)
+        for wrong in ({"code": used}, {"code": code(person.seed, 9)}, {"password": PASSWORD + "!"}, {"name": "nobody"})
+    ]
     assert {(answer.status, answer.body, answer.headers["set-cookie"]) for answer in answers} == {
-        (403, answers[0].body, None)}
-    wait_for("four reasons", lambda: len({record["outcome"] for record in cluster.audit("--kind", "login_refused")
-                                          if record["address"] == person.address}) == 4)
+        (403, answers[0].body, None)
+    }
+    wait_for(
+        "four reasons",
+        lambda: (
+            len(
+                {
+                    record["outcome"]
+                    for record in cluster.audit("--kind", "login_refused")
+                    if record["address"] == person.address
+                }
+            )
+            == 4
+        ),
+    )
 
 
 def test_a_repeated_wrong_password_does_not_block_its_address(cluster):
@@ -112,9 +126,16 @@ def test_wrong_passwords_are_delayed_and_lock_nobody_out(cluster):
     assert person.sign_in().status == 200
 
 
-@pytest.mark.parametrize("headers", [
-    {"x_raftmft_panel": None}, {"sec_fetch_site": "cross-site"}, {"sec_fetch_site": "same-site"}, {"origin": "null"},
-    {"origin": "http://127.0.0.1:1"}])
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"x_raftmft_panel": None},
+        {"sec_fetch_site": "cross-site"},
+        {"sec_fetch_site": "same-site"},
+        {"origin": "null"},
+        {"origin": "http://127.0.0.1:1"},
+    ],
+)
 def test_a_cookie_is_accepted_only_in_requests_from_the_panel(ann, headers):
     assert ann.ask("POST", "/api/v1/users", {"name": "forged"}, **headers).status == 401
     assert ann.ask("POST", "/panel/sign-out", **headers).status == 403
@@ -125,7 +146,8 @@ def test_a_page_on_another_port_of_the_host_cannot_call_or_frame_the_panel(page,
     panel, other = cluster.node("n1")["admin"], page.context.new_page()
     with Provider("127.0.0.1") as site:
         other.goto(site.url)
-        read = other.evaluate("""async (panel) => {
+        read = other.evaluate(
+            """async (panel) => {
           const body = JSON.stringify({ name: "forged" });
           const asked = [{}, { method: "POST", body, mode: "no-cors" },
             { method: "POST", body, headers: { "x-raftmft-panel": "1" } }];
@@ -133,7 +155,9 @@ def test_a_page_on_another_port_of_the_host_cannot_call_or_frame_the_panel(page,
           await new Promise((onload) => document.body.append(Object.assign(frame, { onload })));
           return Promise.all(asked.map((how) => fetch(`${panel}/api/v1/users`, { credentials: "include", ...how })
             .then((answer) => answer.text(), () => "")));
-        }""", panel)
+        }""",
+            panel,
+        )
     assert read == [""] * 3 and ann.ask("GET", "/api/v1/users/forged").status == 404
     assert other.frames[1].locator("#panel").count() == 0
 
@@ -152,10 +176,16 @@ def test_names_chosen_by_partners_are_escaped_in_pages_and_csv(page, cluster, an
         sftp.symlink(name, "link")
         with sftp.open(f"{name}2", "w"):
             wait_for("the upload to be registered", lambda: ann.ask("GET", "/api/v1/uploads").json["uploads"])
-            for place, text in (("users", MARKUP), (f"user?name={quote(MARKUP)}", f"ed25519{MARKUP}"),
-                                ("sessions", MARKUP), ("uploads", shown), ("audit", shown), ("audit", f"@2{MARKUP}"),
-                                (f"file?path={quote(f'/{MARKUP}/{name}')}", shown),
-                                (f"files?path=/{quote(MARKUP)}", f"link → {shown}")):
+            for place, text in (
+                ("users", MARKUP),
+                (f"user?name={quote(MARKUP)}", f"ed25519{MARKUP}"),
+                ("sessions", MARKUP),
+                ("uploads", shown),
+                ("audit", shown),
+                ("audit", f"@2{MARKUP}"),
+                (f"file?path={quote(f'/{MARKUP}/{name}')}", shown),
+                (f"files?path=/{quote(MARKUP)}", f"link → {shown}"),
+            ):
                 visit(page, place)
                 expect(page.get_by_role("main")).to_contain_text(text)
                 assert not page.locator("main img").count() and "\u202e" not in page.inner_text("main")

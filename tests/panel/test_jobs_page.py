@@ -17,9 +17,20 @@ def test_a_job_is_tried_and_run_and_its_page_follows_the_run(page, ann, cluster,
     cluster.run("config", "set", "rules.allowed_hosts", sftp_partner.address)
     cluster.run("connection", "add", "bank", *sftp_partner.arguments)
     visit(page, "jobs")
-    saved = do(page, "Add job", {"Name": "statements", "Connection": "bank", "Remote directory": "out",
-                                 "File names": "*.xml", "Store as user": "demo", "Target directory": "/bank",
-                                 "Unchanged for": "0s", "Exclude": "archive\n.*"})
+    saved = do(
+        page,
+        "Add job",
+        {
+            "Name": "statements",
+            "Connection": "bank",
+            "Remote directory": "out",
+            "File names": "*.xml",
+            "Store as user": "demo",
+            "Target directory": "/bank",
+            "Unchanged for": "0s",
+            "Exclude": "archive\n.*",
+        },
+    )
     assert saved == "It runs only on request."
 
     visit(page, "job?name=statements")

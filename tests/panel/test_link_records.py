@@ -34,8 +34,12 @@ def test_the_record_names_the_recipient_and_no_later_user_inherits_it(cluster, p
     manager = Person(cluster, "desk").enrolled("manager")
     cluster.run("group", "add", "sales", "--manager", "desk", "--protocols", "all", "--links", "share,request")
     add_clerk()
-    with (Mailbox() as mailbox, Session(cluster, "n1", auth=LOGIN) as owner, Session(cluster, "n1") as other,
-          Session(cluster, "n1", auth=None) as visitor):
+    with (
+        Mailbox() as mailbox,
+        Session(cluster, "n1", auth=LOGIN) as owner,
+        Session(cluster, "n1") as other,
+        Session(cluster, "n1", auth=None) as visitor,
+    ):
         mailbox.set_up(cluster)
         cluster.run("config", "set", "https.public_url", owner.url)
         draft = owner.post("/api/drafts", json={}).json()

@@ -99,12 +99,26 @@ def check_audit_page(page, cluster):
 
 @ONE_NODE
 def test_list_sorting_selection_and_the_audit_page_work(page, cluster, ann):
-    assert ann.ask("POST", "/api/v1/apply", {"document": {
-        "folders": {"large": {"quota_bytes": 1 << 30}, "medium": {"quota_bytes": 20 << 10},
-                    "small": {"quota_bytes": 900}},
-        "groups": {"all": {}},
-        "users": {f"u{number:02d}": {"quota_bytes": 100 * (number + 1), "groups": ["all"]} for number in range(60)},
-    }}).status == 200
+    assert (
+        ann.ask(
+            "POST",
+            "/api/v1/apply",
+            {
+                "document": {
+                    "folders": {
+                        "large": {"quota_bytes": 1 << 30},
+                        "medium": {"quota_bytes": 20 << 10},
+                        "small": {"quota_bytes": 900},
+                    },
+                    "groups": {"all": {}},
+                    "users": {
+                        f"u{number:02d}": {"quota_bytes": 100 * (number + 1), "groups": ["all"]} for number in range(60)
+                    },
+                }
+            },
+        ).status
+        == 200
+    )
     cluster.sftp("n1", f"put {__file__}\n-put {__file__} /missing/x\n")
     check_sorting(page)
     check_selection(page, ann)

@@ -27,8 +27,11 @@ JOB = {"id": 1, "kind": "run", "member": "n1"}
 @ONE_NODE
 def test_a_button_starts_its_own_action_when_a_job_ends_at_that_moment(page, ann, tmp_path):
     (tmp_path / "nas").mkdir()
-    added = ann.ask("POST", "/api/v1/backup-targets",
-                    {"name": "nas", "location": str(tmp_path / "nas"), "passphrase": "a long passphrase of ours"})
+    added = ann.ask(
+        "POST",
+        "/api/v1/backup-targets",
+        {"name": "nas", "location": str(tmp_path / "nas"), "passphrase": "a long passphrase of ours"},
+    )
     assert added.status == 200, added.body
     page.add_init_script(SHOW_JOB)
     visit(page, "backups")

@@ -23,9 +23,23 @@ def ann(cluster):
 @pytest.fixture(scope="module")
 def provider(cluster):
     with Provider("127.0.0.2") as provider:
-        cluster.run("admin", "oidc", "set", provider.url + "/", "--client-id", CLIENT, "--secret-file", "-", "--claim",
-                    "realm.roles", "--grant", "staff=viewer", "--grant", "cn=ops,dc=example=operator",
-                    input=f"{SECRET}\r\n".encode("utf-8-sig"))
+        cluster.run(
+            "admin",
+            "oidc",
+            "set",
+            provider.url + "/",
+            "--client-id",
+            CLIENT,
+            "--secret-file",
+            "-",
+            "--claim",
+            "realm.roles",
+            "--grant",
+            "staff=viewer",
+            "--grant",
+            "cn=ops,dc=example=operator",
+            input=f"{SECRET}\r\n".encode("utf-8-sig"),
+        )
         yield provider
 
 
@@ -52,11 +66,21 @@ def test_single_sign_on_works_in_a_browser_only_with_a_role(stranger, cluster, p
     assert SECRET.encode() not in cluster.run("admin", "oidc", "show", "-o", "json").stdout
 
 
-@pytest.mark.parametrize(("claims", "outcome"), [
-    ({}, "operator"), ({"realm": {"roles": "staff"}}, "viewer"), ({"realm": {"roles": "no-staff"}}, "permission"),
-    ({"realm": 5}, "permission"), ({"sub": "2", "preferred_username": "ann"}, "exists"), ({"nonce": "old"}, "invalid"),
-    ({"aud": "another"}, "invalid"), ({"aud": "another", "azp": CLIENT}, "invalid"), ({"exp": 1}, "invalid"),
-    ({"iss": "http://127.0.0.2:1"}, "invalid")])
+@pytest.mark.parametrize(
+    ("claims", "outcome"),
+    [
+        ({}, "operator"),
+        ({"realm": {"roles": "staff"}}, "viewer"),
+        ({"realm": {"roles": "no-staff"}}, "permission"),
+        ({"realm": 5}, "permission"),
+        ({"sub": "2", "preferred_username": "ann"}, "exists"),
+        ({"nonce": "old"}, "invalid"),
+        ({"aud": "another"}, "invalid"),
+        ({"aud": "another", "azp": CLIENT}, "invalid"),
+        ({"exp": 1}, "invalid"),
+        ({"iss": "http://127.0.0.2:1"}, "invalid"),
+    ],
+)
 def test_the_claims_of_the_token_determine_the_role_or_the_refusal(cluster, provider, ann, claims, outcome):
     person = Person(cluster)
     assert comes_as(person, way_back(person, provider, **claims)) == outcome
@@ -87,8 +111,19 @@ def test_userinfo_gives_the_role_and_its_failure_changes_nothing(cluster, provid
 
 
 def test_a_removed_provider_is_no_longer_offered(lone, provider):
-    lone.run("admin", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--grant",
-             "staff=viewer", input=SECRET.encode())
+    lone.run(
+        "admin",
+        "oidc",
+        "set",
+        provider.url,
+        "--client-id",
+        CLIENT,
+        "--secret-file",
+        "-",
+        "--grant",
+        "staff=viewer",
+        input=SECRET.encode(),
+    )
     assert Person(lone).ask("POST", "/panel/oidc").status == 200
     lone.run("admin", "oidc", "remove")
     assert 400 <= Person(lone).ask("POST", "/panel/oidc").status < 500

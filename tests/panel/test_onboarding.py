@@ -22,8 +22,13 @@ def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subpr
     (command,) = re.findall(r"^sftp .*", sheet, re.MULTILINE)
     assert "StrictHostKeyChecking=yes" in command
     program, *words = shlex.split(command.replace("PRIVATE_KEY", str(key)))
-    return subprocess.run([program, "-F", "none", "-o", "GlobalKnownHostsFile=none", "-b", "-", *words], cwd=directory,
-                          input=batch, text=True, capture_output=True)
+    return subprocess.run(
+        [program, "-F", "none", "-o", "GlobalKnownHostsFile=none", "-b", "-", *words],
+        cwd=directory,
+        input=batch,
+        text=True,
+        capture_output=True,
+    )
 
 
 @ONE_NODE
@@ -47,10 +52,13 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     do(page, "Add folder", {"Name": "prices"})
     visit(page, "users")
     dialog = begin(page, "Import users")
-    for content, answer in (("user;quota\nx;lots\ny;few", "line 3"),
-                            ("User;Groups\nmüller;suppliers", "1 user to add")):
+    for content, answer in (
+        ("user;quota\nx;lots\ny;few", "line 3"),
+        ("User;Groups\nmüller;suppliers", "1 user to add"),
+    ):
         dialog.get_by_label("File").set_input_files(
-            {"name": "users.csv", "mimeType": "text/csv", "buffer": content.encode("cp1252")})
+            {"name": "users.csv", "mimeType": "text/csv", "buffer": content.encode("cp1252")}
+        )
         expect(dialog.locator("[name=import_file]")).not_to_have_value("")
         dialog.get_by_role("button", name="Preview changes").click()
         expect(dialog).to_contain_text(answer)
@@ -104,8 +112,13 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     sheet = Path(download.value.path()).read_text()
     assert password not in sheet and sheet == cluster.run("user", "sheet", "acme").stdout.decode()
     assert not faults(page)
-    done = connect_as_told(sheet, tmp_path, key, f"put {__file__} /orders/may.csv\nls /orders\n"
-                                                 f"-put {__file__} /prices/may.csv\n-put {__file__} /orders/may.exe\n")
+    done = connect_as_told(
+        sheet,
+        tmp_path,
+        key,
+        f"put {__file__} /orders/may.csv\nls /orders\n"
+        f"-put {__file__} /prices/may.csv\n-put {__file__} /orders/may.exe\n",
+    )
     assert done.returncode == 0 and "may.csv" in done.stdout.split("ls /orders")[1].split("sftp>")[0], done.stderr
     assert "/prices/may.csv" in done.stderr and "/orders/may.exe" in done.stderr
     assert cluster.sftp_with_password("n1", "ls\n", password, "acme").returncode == 0
@@ -134,8 +147,10 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     step.get_by_role("button", name="Invite").click()
     expect(step.locator("code")).to_contain_text(cluster.https_url())  # there is no mail server
     assert not faults(page)
-    assert json.loads(cluster.run("user", "show", "zoe@example.org", "-o", "json").stdout).items() >= {
-        "display_name": "Zoë Example", "groups": ["suppliers"], "links": "share,request"}.items()
+    assert (
+        json.loads(cluster.run("user", "show", "zoe@example.org", "-o", "json").stdout).items()
+        >= {"display_name": "Zoë Example", "groups": ["suppliers"], "links": "share,request"}.items()
+    )
     cluster.run("user", "set", "zoe@example.org", "--password-stdin", input=b"sesame")
     assert Session(cluster, auth=("zoe@example.org", "sesame")).get("/api/me").json()["email"] == "Zoe@example.org"
 
@@ -146,7 +161,8 @@ def test_a_repeated_import_warns_of_a_removed_user_and_a_sync_disables_it(page):
         dialog = begin(page, "Import users", {"Apply the differences from earlier imports": sync})
         rows = "".join(f"{name};/in\n" for name in names.split())
         dialog.get_by_label("File").set_input_files(
-            {"name": "plants.csv", "mimeType": "text/csv", "buffer": f"user;start_directory\n{rows}".encode()})
+            {"name": "plants.csv", "mimeType": "text/csv", "buffer": f"user;start_directory\n{rows}".encode()}
+        )
         expect(dialog.locator("[name=import_file]")).not_to_have_value("")
         dialog.get_by_role("button", name="Preview changes").click()
         expect(dialog).to_contain_text(expected)

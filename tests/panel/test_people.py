@@ -77,8 +77,9 @@ def send(page, paths):
     button(page, "Send").click()
 
 
-def test_an_invited_person_sends_files_and_resets_the_password_while_a_node_dies(page, browser, cluster, site, mailbox,
-                                                                                 tmp_path):
+def test_an_invited_person_sends_files_and_resets_the_password_while_a_node_dies(
+    page, browser, cluster, site, mailbox, tmp_path
+):
     set_up(page, site, mailbox)
     invite(page)
     page.goto("about:blank")  # the panel's live updates would use a part of the CPU

@@ -17,8 +17,10 @@ from tests.support.cluster.host_faults import HostFaults
 from tests.support.cluster.injection import FAST_SWEEP
 from tests.support.mailbox import Mailbox
 
-pytestmark = [pytest.mark.usefixtures("faulty_hosts"),
-              pytest.mark.timings(FAST_SWEEP, {"features.share_links.expiry.LOOK_EVERY_S": 0.2})]
+pytestmark = [
+    pytest.mark.usefixtures("faulty_hosts"),
+    pytest.mark.timings(FAST_SWEEP, {"features.share_links.expiry.LOOK_EVERY_S": 0.2}),
+]
 CLERK, LAWYER, ABSENT = ("clerk", "the password of the clerk"), "lawyer@example.org", "absent@example.org"
 CONTENT = os.urandom(2 << 20)
 VALID_S = 300
@@ -34,8 +36,9 @@ def mailbox(cluster):
 
 def set_up(cluster, url):
     cluster.run("config", "set", "https.public_url", url)
-    cluster.run("user", "add", "clerk", "--password-stdin", "--protocols", "all", "--links", "share",
-                input=CLERK[1].encode())
+    cluster.run(
+        "user", "add", "clerk", "--password-stdin", "--protocols", "all", "--links", "share", input=CLERK[1].encode()
+    )
     cluster.run("folder", "add", "prices")
     for user in ("clerk", "demo"):
         cluster.run("folder", "grant", "prices", "--user", user, "--at", "/", "--rights", "all")
@@ -53,14 +56,19 @@ def check_that_demo_finds_only_the_price_list(cluster, node, path, directory):
         assert api.get("/api/link-history?q=salaries").json()["links"] == []
         assert [api.get(start + path).status_code for start in ("/files", "/api/versions?path=")] == [404, 404]
     with ftplib_client(cluster, node) as ftp:
-        assert [[name for name, facts in ftp.mlsd(one) if facts["type"] in ("dir", "file")]
-                for one in ("/", "/taken")] == [["taken"], ["prices.csv"]]
+        assert [
+            [name for name, facts in ftp.mlsd(one) if facts["type"] in ("dir", "file")] for one in ("/", "/taken")
+        ] == [["taken"], ["prices.csv"]]
         with pytest.raises(ftplib.error_perm, match="550"):
             ftp.retrbinary(f"RETR {path}", print)
     for protocol in ("-O", "-s"):  # scp's own protocol, and SFTP
         (copy := directory / protocol).mkdir(parents=True)
-        results = [subprocess.run(["scp", "-qrT", protocol, "-F", cluster.folder / "ssh_config", f"{node}:{source}",
-                                   copy], check=False).returncode for source in ("/*", "/.*-sendings", path)]
+        results = [
+            subprocess.run(
+                ["scp", "-qrT", protocol, "-F", cluster.folder / "ssh_config", f"{node}:{source}", copy], check=False
+            ).returncode
+            for source in ("/*", "/.*-sendings", path)
+        ]
         assert results == [0, 1, 1]
         assert sorted(one.name for one in copy.rglob("*")) == ["prices.csv", "taken"]
 

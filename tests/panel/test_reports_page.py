@@ -26,4 +26,4 @@ def test_the_receipt_and_the_report_of_a_real_upload_are_downloaded(page, cluste
     day = page.locator("main time").first.get_attribute("datetime")[:10]
     visit(page, f"reports?period=week&zone=UTC&date={day}")
     expect(row(page, "demo")).to_contain_text("1 file, 1.2 MiB")
-    assert ',1,1280000,' in downloaded(page, "Download CSV", tmp_path).read_text()
+    assert ",1,1280000," in downloaded(page, "Download CSV", tmp_path).read_text()

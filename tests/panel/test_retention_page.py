@@ -19,8 +19,11 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
 
     for name in ("old", "new"):
         (tmp_path / name).write_text(name)
-    cluster.sftp("n1", f"lcd {tmp_path}\nput old missed\nrm missed\ncd inbox\nput old report\nput new report\n"
-                       "put old a\nput old b\nput old taken\nrm a\nrm b\nrm taken\nmkdir taken\n")
+    cluster.sftp(
+        "n1",
+        f"lcd {tmp_path}\nput old missed\nrm missed\ncd inbox\nput old report\nput new report\n"
+        "put old a\nput old b\nput old taken\nrm a\nrm b\nrm taken\nmkdir taken\n",
+    )
     page.get_by_role("button", name="Refresh").click()
     page.get_by_label("Select all rows").check()
     dialog = begin(page, "Restore")
@@ -42,7 +45,8 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     (got := tmp_path / "got").mkdir()
     cluster.sftp("n1", f"rm missed\nget inbox/[abr]* {got}\n")
     assert {one.name: one.read_text() for one in got.iterdir()} == dict.fromkeys(
-        ("a", "b", "report", f"report.v{version}"), "old")
+        ("a", "b", "report", f"report.v{version}"), "old"
+    )
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."
 
     expect(page.get_by_text("Audit records and transfers are kept forever.")).to_be_visible()

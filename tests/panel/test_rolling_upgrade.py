@@ -59,8 +59,17 @@ def cluster(tmp_path_factory):
         cluster.start_node(CURRENT)
         cluster.start_node(LATER, cwd=later, env=os.environ | {"PYTHONPATH": str(later)})
         cluster.wait_ready()
-        cluster.run("user", "add", "bob", "--password-stdin", "--protocols", "https", "--links", "share",
-                    input=PASSWORD.encode())
+        cluster.run(
+            "user",
+            "add",
+            "bob",
+            "--password-stdin",
+            "--protocols",
+            "https",
+            "--links",
+            "share",
+            input=PASSWORD.encode(),
+        )
         cluster.settle()
         yield cluster
     finally:
@@ -222,8 +231,9 @@ def test_the_new_client_works_with_the_api_of_0_4_and_explains_what_a_member_lac
         for name in page.get_by_role("navigation", name="Main").get_by_role("link").all_inner_texts():
             show(name)
             assert not page.get_by_role("alert").all_inner_texts(), name
-        check_unknown_route_and_missing_keys(page, "**/api/unfinished?*", lambda: show("Storage"),
-                                             lambda: show("Files"))
+        check_unknown_route_and_missing_keys(
+            page, "**/api/unfinished?*", lambda: show("Storage"), lambda: show("Files")
+        )
 
 
 def test_files_are_sent_from_a_folder_only_if_a_member_confirms_that_it_is_not_shared(browser, cluster, tmp_path):
@@ -264,8 +274,9 @@ def test_the_new_panel_works_with_the_api_of_0_4_and_explains_what_a_member_lack
         expect(hits(page, "bo").first).to_contain_text("bob")
         expect(page.locator(".search")).to_contain_text("Until this member is upgraded")
         page.keyboard.press("Escape")
-        check_unknown_route_and_missing_keys(page, "**/api/v1/bans*", lambda: visit(page, "bans"),
-                                             lambda: visit(page, "documents"))
+        check_unknown_route_and_missing_keys(
+            page, "**/api/v1/bans*", lambda: visit(page, "bans"), lambda: visit(page, "documents")
+        )
 
 
 def test_a_proxy_may_add_a_policy_that_forbids_all_inline_scripts(browser, cluster):

@@ -103,7 +103,8 @@ def build_a_rule(page, ann, hook, secret):
     expect(page.get_by_role("button", name="Move up: 1. Call a webhook")).to_be_focused()
     expect(page.locator(".command")).to_contain_text(
         "--user demo --names '*.csv' --order sender --results private "
-        f"--do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to=")
+        f"--do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to="
+    )
     assert secret not in page.content() and not faults(page)
     picture(page, "rule-editor")
     page.once("dialog", lambda question: question.dismiss())
@@ -221,9 +222,23 @@ def test_a_payment_batch_with_an_error_folder_is_built_in_the_panel(page, cluste
 
 @ONE_NODE
 def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, ann):
-    lines = ["zip", "zip to=a", "unzip", "unzip to=a", "encrypt key=k", "encrypt key=k to=a", "decrypt key=k",
-             "convert", "command run=/a", "command run=/a to=a", "command run=/a name=a", "push connection=c",
-             "copy to=a", "move to=a", "delete"]
+    lines = [
+        "zip",
+        "zip to=a",
+        "unzip",
+        "unzip to=a",
+        "encrypt key=k",
+        "encrypt key=k to=a",
+        "decrypt key=k",
+        "convert",
+        "command run=/a",
+        "command run=/a to=a",
+        "command run=/a name=a",
+        "push connection=c",
+        "copy to=a",
+        "move to=a",
+        "delete",
+    ]
     choose, rules, expected = random.Random(0).choice, [], []
     while len(rules) < 1000:
         chosen = [choose(lines) + choose(["", "", "", " file=source", " file=result"]) for _ in range(4)]
@@ -232,9 +247,12 @@ def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, a
             expected.append(specs.inputs_of({"results": results, "actions": [{"line": line} for line in chosen]}))
             rules.append([[{"kind": name, "options": given} for name, given in map(Action.parse, chosen)], results])
     visit(page, "rule-editor")
-    assert expected == page.evaluate("""async ([schema, rules]) => {
+    assert expected == page.evaluate(
+        """async ([schema, rules]) => {
       const { producersOf } = (await import("/static/bundle.js")).$modules["rule-editor/draft.js"];
       const kinds = Object.fromEntries(schema.kinds.map((kind) => [kind.name, kind]));
       return rules.map(([cards, results]) =>
         producersOf(kinds, cards, results === "private").map((card) => cards.indexOf(card) + 1));
-    }""", [ann.ask("GET", "/api/v1/rule-schema").json, rules])
+    }""",
+        [ann.ask("GET", "/api/v1/rule-schema").json, rules],
+    )

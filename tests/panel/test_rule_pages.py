@@ -11,8 +11,9 @@ from tests.support.cluster.harness import wait_for
 
 @SHARED_TAB
 def test_a_failed_event_is_seen_and_dropped(page, cluster):
-    cluster.run("rule", "add", "r", "--on", "upload", "--names", "*ruled", "--do", "copy to=/:nowhere/",
-                "--attempts", "1")
+    cluster.run(
+        "rule", "add", "r", "--on", "upload", "--names", "*ruled", "--do", "copy to=/:nowhere/", "--attempts", "1"
+    )
     cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
     wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
     visit(page, "rules")
@@ -26,8 +27,9 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
 
 @SHARED_TAB
 def test_an_open_batch_lists_its_files_and_is_closed_by_hand(page, cluster):
-    cluster.run("rule", "add", "batch", "--on", "upload", "--names", "*.pay", "--batch-marker", "*.done",
-                "--do", "delete")
+    cluster.run(
+        "rule", "add", "batch", "--on", "upload", "--names", "*.pay", "--batch-marker", "*.done", "--do", "delete"
+    )
     cluster.sftp("n1", f"put {__file__} a.pay\nput {__file__} b.pay\n")
     visit(page, "events?rule=batch")
     page.get_by_role("link", name="batch of 2 files in /demo").click()
@@ -49,5 +51,7 @@ def test_the_period_of_downloaded_files_is_edited_and_ends_without_a_policy(page
     page.get_by_role("button", name="Save rule").click()
     expect(page.get_by_role("heading", name="Conditions")).to_be_visible()
     cluster.sftp("n1", f"put {__file__} a.txt\nget a.txt {tmp_path}\n")
-    wait_for("the purge", lambda: [one["outcome"].split()[0] for one in cluster.audit("--kind", "retention")]
-             == ["kept", "purged"])
+    wait_for(
+        "the purge",
+        lambda: [one["outcome"].split()[0] for one in cluster.audit("--kind", "retention")] == ["kept", "purged"],
+    )

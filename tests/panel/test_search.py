@@ -10,10 +10,38 @@ from tests.support.browser.steps import SHARED_TAB, menu_pages, visit
 
 pytestmark = SHARED_TAB
 RELEASED_PAGES = {
-    "transfers", "expectations", "reports", "sessions", "uploads", "audit", "onboard", "users", "groups", "directories",
-    "authorities", "links", "bans", "files", "folders", "retention", "backups", "health", "rules", "jobs",
-    "connections", "events", "held", "cluster", "options", "mail", "documents", "hostkeys", "certificates", "admins",
-    "tokens"}
+    "transfers",
+    "expectations",
+    "reports",
+    "sessions",
+    "uploads",
+    "audit",
+    "onboard",
+    "users",
+    "groups",
+    "directories",
+    "authorities",
+    "links",
+    "bans",
+    "files",
+    "folders",
+    "retention",
+    "backups",
+    "health",
+    "rules",
+    "jobs",
+    "connections",
+    "events",
+    "held",
+    "cluster",
+    "options",
+    "mail",
+    "documents",
+    "hostkeys",
+    "certificates",
+    "admins",
+    "tokens",
+}
 MARKUP = "<img src=x onerror=alert(1)> #1&.csv"
 
 
@@ -35,9 +63,16 @@ def test_one_input_opens_a_user_a_file_a_rule_a_setting_or_a_page(page, cluster)
     cluster.run("user", "add", "acme", "--email", "edi@example.org")
     cluster.run("rule", "add", "archive-orders", "--on", "upload", "--names", "*.edi", "--do", "move to=done/")
     cluster.sftp("n1", f'put {__file__} acm\nput {__file__} payroll.csv\nput {__file__} "{MARKUP}"\n')
-    for text, place in {"acm": "user?name=acme", "edi@": "user?name=acme", "PAYROLL": "file?path=%2Fdemo%2Fpayroll.csv",
-                        "/demo": "files?path=%2Fdemo", "archive-o": "rule?name=archive-orders", "host keys": "hostkeys",
-                        "panel.idle": "options?key=panel.idle_s", "gone.pdf": "transfers?name=gone.pdf"}.items():
+    for text, place in {
+        "acm": "user?name=acme",
+        "edi@": "user?name=acme",
+        "PAYROLL": "file?path=%2Fdemo%2Fpayroll.csv",
+        "/demo": "files?path=%2Fdemo",
+        "archive-o": "rule?name=archive-orders",
+        "host keys": "hostkeys",
+        "panel.idle": "options?key=panel.idle_s",
+        "gone.pdf": "transfers?name=gone.pdf",
+    }.items():
         Inputs(page).search(text)
         expect_place(page, place)
     hits(page, "onerror").first.click()

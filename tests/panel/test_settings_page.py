@@ -47,19 +47,27 @@ def test_every_control_starts_with_the_current_value_and_offers_only_valid_choic
         expect(form).to_have_count(0)
 
 
-@pytest.mark.parametrize(("key", "fields", "value", "shown"), [
-    ("panel.idle_s", {"Value": "2", "Unit": "hour"}, "7200", "2 hours"),
-    ("repair.after_s", {"Value": "0"}, "0", "Until the member is removed"),
-    ("links.max_days", {"Value": "1"}, "1", "1 day"),
-    ("limit.upload_rate", {"Value": "100 MB"}, "100000000", "100 MB/s"),
-    ("symlinks.create", {"Enabled": False}, "off", "Off"),
-    ("tls.ciphers", {"Value": "compat"}, "compat", "compat"),
-    ("login.protocols", {"HTTPS": True}, "sftp,https", "SFTP, HTTPS"),
-    ("login.max_startups", {"Concurrent handshakes (start)": "50"}, "50:30:300", "50 handshakes, 300 open, drop 30%"),
-    ("upload.temporary_names", {"Value": "*.a\n\n *.b"}, "*.a, *.b", "*.a, *.b"),
-    ("guess.always", {"Value": ""}, "none", "None"),
-    ("https.site_name", {"Value": "<b>Site"}, "<b>Site", "<b>Site"),
-])
+@pytest.mark.parametrize(
+    ("key", "fields", "value", "shown"),
+    [
+        ("panel.idle_s", {"Value": "2", "Unit": "hour"}, "7200", "2 hours"),
+        ("repair.after_s", {"Value": "0"}, "0", "Until the member is removed"),
+        ("links.max_days", {"Value": "1"}, "1", "1 day"),
+        ("limit.upload_rate", {"Value": "100 MB"}, "100000000", "100 MB/s"),
+        ("symlinks.create", {"Enabled": False}, "off", "Off"),
+        ("tls.ciphers", {"Value": "compat"}, "compat", "compat"),
+        ("login.protocols", {"HTTPS": True}, "sftp,https", "SFTP, HTTPS"),
+        (
+            "login.max_startups",
+            {"Concurrent handshakes (start)": "50"},
+            "50:30:300",
+            "50 handshakes, 300 open, drop 30%",
+        ),
+        ("upload.temporary_names", {"Value": "*.a\n\n *.b"}, "*.a, *.b", "*.a, *.b"),
+        ("guess.always", {"Value": ""}, "none", "None"),
+        ("https.site_name", {"Value": "<b>Site"}, "<b>Site", "<b>Site"),
+    ],
+)
 def test_a_setting_is_changed_and_reset(page, ann, key, fields, value, shown):
     visit(page, f"options?key={key}")
     expect(setting(page, key)).to_be_in_viewport()

@@ -36,12 +36,18 @@ def interrupt_uploads(cluster, sizes):
 
 def check_that_partials_are_shown(page, cluster, ann):
     """The folder inbox has only may.csv, and demo sees it at /in."""
+
     def text(*words):
         return " ".join(cluster.run(*words).stdout.decode().split())
 
     interrupt_uploads(cluster, {"/in/big.iso": 2048, "/own.iso": 1024})
-    wait_for("both partials", lambda: ann.ask("GET", "/api/v1/status").json["partial_bytes"] == 3072
-             and not ann.ask("GET", "/api/v1/uploads").json["uploads"])
+    wait_for(
+        "both partials",
+        lambda: (
+            ann.ask("GET", "/api/v1/status").json["partial_bytes"] == 3072
+            and not ann.ask("GET", "/api/v1/uploads").json["uploads"]
+        ),
+    )
     cluster.settle()
     folder = ann.ask("GET", "/api/v1/folders/inbox").json
     assert (folder["partial_bytes"], folder["used_bytes"]) == (2048, 2048 + Path(__file__).stat().st_size)
@@ -104,8 +110,18 @@ def test_a_folder_is_shared_with_a_group_and_the_access_is_revoked(page, cluster
 
 @SHARED_TAB
 def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
-    apply(ann, users={"edited": {"quota_bytes": 1537, "names": "*.csv", "max_files": 7, "read_only": True,
-                                 "expires": "2099-01-01T23:59:59Z"}})
+    apply(
+        ann,
+        users={
+            "edited": {
+                "quota_bytes": 1537,
+                "names": "*.csv",
+                "max_files": 7,
+                "read_only": True,
+                "expires": "2099-01-01T23:59:59Z",
+            }
+        },
+    )
     visit(page, "user?name=edited")
     dialog = begin(page, "Edit: edited", {"Read-only": False, "File name patterns": "", "File limit": ""})
     expect(dialog.get_by_label("Expires")).to_have_value("2099-01-02T05:29")
@@ -139,15 +155,21 @@ def test_a_document_is_applied_only_as_it_was_previewed(page, cluster, ann):
     exported = Path(download.value.path()).read_text()
     assert exported == cluster.run("export").stdout.decode()
     dialog = begin(page, "Apply configuration")
-    dialog.locator("[type=file]").set_input_files({"name": "cluster.yaml", "mimeType": "text/plain", "buffer": (
-        exported.replace("max_sessions: 3", "max_sessions: 4").encode("utf-16"))})
+    dialog.locator("[type=file]").set_input_files(
+        {
+            "name": "cluster.yaml",
+            "mimeType": "text/plain",
+            "buffer": (exported.replace("max_sessions: 3", "max_sessions: 4").encode("utf-16")),
+        }
+    )
     expect(dialog).to_contain_text("Loaded cluster.yaml")
     dialog.locator(".primary").click()
     expect(dialog.get_by_label("Changes")).to_have_text("change group applied: max_sessions from 3 to 4")
     page.keyboard.press("Escape")
 
-    dialog = begin(page, "Apply configuration",
-                   {"Document": '{"groups": {}}', "Remove items that are not listed": True})
+    dialog = begin(
+        page, "Apply configuration", {"Document": '{"groups": {}}', "Remove items that are not listed": True}
+    )
     dialog.locator(".primary").click()
     expect(dialog.get_by_role("button", name="Apply configuration")).to_be_disabled()
     expect(dialog.locator(".trial")).to_contain_text("Destructive effects")
@@ -160,16 +182,26 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
         apply(ann, groups={"staff": {}}, folders={"forms": {}})
-        do(page, "Add directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
-                                     "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
+        do(
+            page,
+            "Add directory",
+            {
+                "Name": "corp",
+                "Servers": url,
+                "Search base": "dc=example",
+                "Bind DN": "cn=reader,dc=example",
+                "Bind password": "sesame",
+            },
+        )
         page.get_by_role("link", name="corp").click()
         dialog = begin(page, "Edit: corp", {"Note": "unfolds the advanced settings"})
         expect(dialog.get_by_label("Bind password")).to_have_accessible_description(re.compile("A value is stored"))
         dialog.get_by_role("button", name="Add mapping").click()
         enter(dialog, "Group", "staff")
         enter(dialog, "LDAP group (DN)", "cn=staff,dc=example")
-        for number, (setting, label, value) in enumerate([("max_files", "File limit", "5"),
-                                                          ("groups", "Groups", "staff")], 1):
+        for number, (setting, label, value) in enumerate(
+            [("max_files", "File limit", "5"), ("groups", "Groups", "staff")], 1
+        ):
             dialog.get_by_role("button", name="Add setting").click()
             setting_row = dialog.get_by_role("group", name=f"Account template, row {number}")
             enter(setting_row, "Setting", setting)
@@ -185,7 +217,8 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         expect(dialog).to_have_count(0)
         expect(page.get_by_label("Account template", exact=True)).to_have_text(
             'grants=[{"at": "/forms", "folder": "forms", "path": "/", "rights": "pick-up"}] groups=["staff"] '
-            'max_files=6')
+            "max_files=6"
+        )
         assert ann.ask("GET", "/api/v1/directories/corp").json["group_map"] == ["staff=cn=staff,dc=example"]
         assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
         begin(page, "Test: corp").locator(".primary").click()
@@ -212,8 +245,17 @@ def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster
     meg.sit_down(page)
     page.goto("/#/audit")
     expect(page.locator("h1")).to_have_text("Users")
-    assert menu_pages(page) == ["users", "onboard", "groups", "transfers", "reports", "refusals", "sessions", "links",
-                                "expiring"]
+    assert menu_pages(page) == [
+        "users",
+        "onboard",
+        "groups",
+        "transfers",
+        "reports",
+        "refusals",
+        "sessions",
+        "links",
+        "expiring",
+    ]
     expect(hits(page, "hers").and_(page.locator("[data-found=group]"))).to_have_count(1)
     expect(hits(page, "panel.idle_s")).to_have_text([re.compile("Search all transfers")])
     visit(page, "users")
@@ -221,7 +263,8 @@ def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster
     expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
     visit(page, "user?name=supplier")
     expect(page.get_by_role("main").get_by_role("link")).to_have_text(
-        ["Users", "hers", "Connection sheet", "Sessions", "All transfers"])
+        ["Users", "hers", "Connection sheet", "Sessions", "All transfers"]
+    )
     visit(page, "group?name=hers")
     expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Refresh"])
     visit(page, "groups")
@@ -229,8 +272,13 @@ def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster
     visit(page, "sessions")
     visit(page, "onboard?kind=program")
     step = page.locator(".step:not([hidden])")
-    for title, fields in (("Account", {"Name": "carrier"}), ("Login", {"Password": "sesame"}), ("Access", {}),
-                          ("Limits", {}), ("Review", {})):
+    for title, fields in (
+        ("Account", {"Name": "carrier"}),
+        ("Login", {"Password": "sesame"}),
+        ("Access", {}),
+        ("Limits", {}),
+        ("Review", {}),
+    ):
         expect(step.locator("h2")).to_have_text(title)
         for label, value in fields.items():
             enter(step, label, value)

@@ -28,16 +28,26 @@ def cluster(clusters, tmp_path, site, monkeypatch):
     return cluster.start()
 
 
-def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secure(browser, cluster, site,
-                                                                                   monkeypatch):
+def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secure(browser, cluster, site, monkeypatch):
     with browser.new_context(ignore_https_errors=True) as context:
         page = context.new_page()
         for authority in (trustme.CA(), site):
             authority.issue_cert("127.0.0.2").configure_cert(tls := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
             with Provider("127.0.0.2", tls) as provider:
                 provider.claims = {"sub": "eve", "groups": ["staff"]}
-                told = cluster.run("admin", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-",
-                                   "--grant", "staff=viewer", input=SECRET.encode()).stdout.decode()
+                told = cluster.run(
+                    "admin",
+                    "oidc",
+                    "set",
+                    provider.url,
+                    "--client-id",
+                    CLIENT,
+                    "--secret-file",
+                    "-",
+                    "--grant",
+                    "staff=viewer",
+                    input=SECRET.encode(),
+                ).stdout.decode()
                 assert told.split()[-1] == "https://localhost:1/panel/oidc/callback"
                 page.goto(cluster.node("n1")["admin"].replace("http:", "https:"))
                 page.get_by_role("button", name="Use single sign-on").click()

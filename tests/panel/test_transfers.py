@@ -39,10 +39,33 @@ def receiver(cluster):
         scanner.bind(("127.0.0.1", 0))  # it never listens
         erp, icap = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server.socket, scanner))
         cluster.run("config", "set", "rules.allowed_hosts", f"{erp},{icap}")
-        cluster.run("rule", "add", "erp", "--on", "upload", "--names", "orders-*", "--attempts", "1",
-                    "--do", f"webhook url=http://{erp}/orders", "--do", "move to=done/")
-        cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--hold",
-                    "--do", f"icap url=icap://{icap}/scan")
+        cluster.run(
+            "rule",
+            "add",
+            "erp",
+            "--on",
+            "upload",
+            "--names",
+            "orders-*",
+            "--attempts",
+            "1",
+            "--do",
+            f"webhook url=http://{erp}/orders",
+            "--do",
+            "move to=done/",
+        )
+        cluster.run(
+            "rule",
+            "add",
+            "scan",
+            "--on",
+            "inspect",
+            "--names",
+            "*.doc",
+            "--hold",
+            "--do",
+            f"icap url=icap://{icap}/scan",
+        )
         yield server
         server.shutdown()
 
@@ -72,8 +95,15 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
 
     cluster.run("user", "set", "demo", "--names", "!*.exe")
     cluster.run("expect", "add", "invoices", "--user", "demo", "--names", "invoice-*", "--collect-within", "1s")
-    names = ("invoice-0131.pdf", "orders-29.csv", "orders-30.csv", "orders-31.csv", "orders-32.csv", "contract.doc",
-             "setup.exe")
+    names = (
+        "invoice-0131.pdf",
+        "orders-29.csv",
+        "orders-30.csv",
+        "orders-31.csv",
+        "orders-32.csv",
+        "contract.doc",
+        "setup.exe",
+    )
     cluster.sftp("n1", "".join(f"-put {__file__} {name}\n" for name in names))
     wait_for("the record of the refusal", lambda: cluster.audit("--kind", "upload_failed"))
     problems = page.get_by_role("list", name="Needs attention").get_by_role("listitem")
@@ -89,8 +119,9 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
     page.get_by_role("main").get_by_role("link", name="Transfers").click()
     expect(row(page, "orders-31.csv").locator(".delivery")).to_have_text("failed")
     expect(row(page, "setup.exe")).to_contain_text("name not allowed")
-    check_layout(page, row(page, "setup.exe").locator(".result .badge"),
-                 row(page, "orders-31.csv").locator(".delivery .badge"))
+    check_layout(
+        page, row(page, "setup.exe").locator(".result .badge"), row(page, "orders-31.csv").locator(".delivery .badge")
+    )
     page.get_by_label("File name").fill("SETUP")
     page.get_by_label("Result").select_option("failed")
     page.get_by_label("Time range").select_option("24h")
@@ -159,8 +190,10 @@ def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_pat
     for name in ("outer", "inner"):
         cluster.run("rule", "add", name, "--on", "upload", "--names", f"{name}.zip", "--do", f"unzip to=/demo/{name}/")
     cluster.sftp("n1", f"put {tmp_path}/outer.zip\n")
-    wait_for("the last entry", lambda: "outer.zip" in str(
-        cluster.run("transfer", "list", "--name", f"invoice-{MAX_LOCATIONS}.csv").stdout))
+    wait_for(
+        "the last entry",
+        lambda: "outer.zip" in str(cluster.run("transfer", "list", "--name", f"invoice-{MAX_LOCATIONS}.csv").stdout),
+    )
 
     page.goto("/")
     visit(page, "transfers?name=invoice-47")

@@ -14,8 +14,11 @@ def test_downloads_work_after_the_connections_of_a_page_have_closed(browser, clu
     with Session(cluster) as api:
         api.put("/files/out/rates.csv?parents", data=b"rates").raise_for_status()
         link, _ = share_links.create(api, "/out")
-    with (browser.browser_type.launch(executable_path=CHROMIUM, args=ARGUMENTS) as strict,
-          client_tab(strict, cluster.https_url()) as owner, client_tab(strict, cluster.https_url()) as visitor):
+    with (
+        browser.browser_type.launch(executable_path=CHROMIUM, args=ARGUMENTS) as strict,
+        client_tab(strict, cluster.https_url()) as owner,
+        client_tab(strict, cluster.https_url()) as visitor,
+    ):
         sign_in(owner, *demo_login(cluster))
         owner.goto("/#/files/out")
         visitor.goto(link)

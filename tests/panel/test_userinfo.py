@@ -28,8 +28,15 @@ def server():
 def sign_in(server, userinfo, metadata=None, claim="groups", **id_claims):
     """Returns "NAME as ROLE", or the reason for the refusal."""
     server.userinfo, server.metadata, server.claims = userinfo, metadata or {}, {"sub": "1", **id_claims}
-    provider = accounts.Provider(1, server.url, CLIENT, b"", "openid", claim,
-                               {"admins": "admin", "staff": "viewer", "eve@example.com": "operator"})
+    provider = accounts.Provider(
+        1,
+        server.url,
+        CLIENT,
+        b"",
+        "openid",
+        claim,
+        {"admins": "admin", "staff": "viewer", "eve@example.com": "operator"},
+    )
     begun = client.begin(provider, SECRET, f"{server.url}/back")
     code = dict(parse_qsl(urlsplit(server.authorize(begun["url"])).query))["code"]
     try:
@@ -48,6 +55,7 @@ def compressed(value):
     def respond(request):
         request.answer("", kind="application/json", **{"content-encoding": "gzip"})
         request.wfile.write(gzip.compress(json.dumps(value).encode()))
+
     return respond
 
 
@@ -66,13 +74,19 @@ def test_the_id_token_does_not_verify_an_address_from_userinfo(server):
     assert sign_in(server, answering({**info, "email_verified": True}), claim="email").endswith("as operator")
 
 
-@pytest.mark.parametrize(("userinfo", "cause"), [
-    (answering({**INFO, "sub": "2"}), "sub does not match"), (answering({"groups": ["admins"]}), "sub does not match"),
-    (answering(INFO, 401), "status 401"), (answering(INFO, 302, location="/keys"), "status 302"),
-    (answering("<html>"), "Expecting value"), (answering("[" * 100_000), "recursion"),
-    (answering("{}", **{"content-length": "9"}), "IncompleteRead"),
-    (compressed({**INFO, "padding": " " * client.MAX_ANSWER_BYTES}), "larger than"),
-])
+@pytest.mark.parametrize(
+    ("userinfo", "cause"),
+    [
+        (answering({**INFO, "sub": "2"}), "sub does not match"),
+        (answering({"groups": ["admins"]}), "sub does not match"),
+        (answering(INFO, 401), "status 401"),
+        (answering(INFO, 302, location="/keys"), "status 302"),
+        (answering("<html>"), "Expecting value"),
+        (answering("[" * 100_000), "recursion"),
+        (answering("{}", **{"content-length": "9"}), "IncompleteRead"),
+        (compressed({**INFO, "padding": " " * client.MAX_ANSWER_BYTES}), "larger than"),
+    ],
+)
 def test_a_failure_is_named_and_grants_nothing(server, userinfo, cause):
     outcome = sign_in(server, userinfo)
     assert "userinfo request failed" in outcome and cause in outcome
@@ -97,8 +111,13 @@ def test_a_signed_response_is_verified(server):
         return answering(jwt.encode({"alg": "RS256", "kid": "one"}, claims, key), kind="application/jwt")
 
     assert sign_in(server, signed()) == "eve as admin"
-    for wrong in (signed(new_key()), signed(aud="other"), signed(iss="other"), signed(sub="2"),
-                  answering("a.b.c.d.e", kind="application/jwt")):
+    for wrong in (
+        signed(new_key()),
+        signed(aud="other"),
+        signed(iss="other"),
+        signed(sub="2"),
+        answering("a.b.c.d.e", kind="application/jwt"),
+    ):
         assert "userinfo request failed" in sign_in(server, wrong)
 
 

@@ -35,14 +35,31 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "store": ({"core"}, {"blake3", "cryptography", "msgpack"}),
     "as2": (set(), {"cryptography", "pyasn1", "pyasn1_modules"}),
     "outbound": ({"core", "child", "as2"}, {"asyncssh", "blake3", "botocore", "cryptography", "requests", "urllib3"}),
-    "repository": ({"core", "store", "outbound", "wire"},
-                   {"blake3", "cryptography", "msgpack", "asyncssh"}),
+    "repository": ({"core", "store", "outbound", "wire"}, {"blake3", "cryptography", "msgpack", "asyncssh"}),
     "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack", "blake3"}),
     "cluster": (STORAGE | {"wakeups", "polling"}, {"trio", "cryptography", "blake3", "msgpack"}),
-    "node": (BELOW_NODE, NODE_LIBRARIES | {"hypercorn", "argon2", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
-                                           "prometheus_client", "ifaddr", "segno", "pydantic_core", "h11"}),
-    "features": (BELOW_NODE | {"node"}, NODE_LIBRARIES | {"aiosmtplib", "aiormq", "aiokafka", "argon2", "segno",
-                                                          "joserfc", "ebcdic", "inflate64"}),
+    "node": (
+        BELOW_NODE,
+        NODE_LIBRARIES
+        | {
+            "hypercorn",
+            "argon2",
+            "authlib",
+            "joserfc",
+            "ldap3",
+            "cronsim",
+            "bcrypt",
+            "prometheus_client",
+            "ifaddr",
+            "segno",
+            "pydantic_core",
+            "h11",
+        },
+    ),
+    "features": (
+        BELOW_NODE | {"node"},
+        NODE_LIBRARIES | {"aiosmtplib", "aiormq", "aiokafka", "argon2", "segno", "joserfc", "ebcdic", "inflate64"},
+    ),
     "server": (BELOW_NODE | {"node", "features", "assets"}, NODE_LIBRARIES | {"prometheus_client", "segno", "argon2"}),
     "transport": (STORAGE, {"msgpack"}),
     "files": (STORAGE | {"transport"}, {"blake3"}),
@@ -52,17 +69,39 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "gateway": ({"core", "wire", "store", "logs", "cluster", "node", "protocols"}, {"uvloop", "ifaddr"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
-    "cli": (STORAGE | {"raft", "cluster", "node", "features", "server", "files", "protocols", "bench", "drill",
-                       "outbound", "repository", "gateway", "as2"},
-            {"click", "rich", "trio", "cryptography", "argon2", "blake3", "msgpack", "yaml"}),
+    "cli": (
+        STORAGE
+        | {
+            "raft",
+            "cluster",
+            "node",
+            "features",
+            "server",
+            "files",
+            "protocols",
+            "bench",
+            "drill",
+            "outbound",
+            "repository",
+            "gateway",
+            "as2",
+        },
+        {"click", "rich", "trio", "cryptography", "argon2", "blake3", "msgpack", "yaml"},
+    ),
 }
 FEATURE_USES = {
     "user_overview": {"expectations", "pulls", "rules"},
-    "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},
-    "backup": {"accounts", "audit", "retention"}, "recalls": {"retention", "transfers"},
+    "accounts": {"audit", "mail"},
+    "transfers": {"audit"},
+    "retention": {"audit"},
+    "backup": {"accounts", "audit", "retention"},
+    "recalls": {"retention", "transfers"},
     "rules": {"audit", "backup", "connections", "expiring", "mail", "transfers"},
     "pulls": {"accounts", "connections", "rules"},
-    "share_links": {"accounts", "mail"}, "expiring": {"accounts"}, "as2": {"accounts"}}
+    "share_links": {"accounts", "mail"},
+    "expiring": {"accounts"},
+    "as2": {"accounts"},
+}
 """The other features that a feature may import."""
 KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}
 """The server itself needs parts of these features. It reaches any other only through server/features.py."""
@@ -74,6 +113,7 @@ FORBIDDEN = {"core": IMPURE, "text": IMPURE, "coordination": IMPURE}
 @functools.cache
 def import_statements(path: Path) -> list[ast.Import | ast.ImportFrom]:
     """At any depth. Expressions cannot contain statements and are not searched."""
+
     def below(node: ast.AST) -> Iterator[ast.Import | ast.ImportFrom]:
         for child in ast.iter_child_nodes(node):
             if isinstance(child, ast.Import | ast.ImportFrom):
@@ -124,42 +164,61 @@ def imported_features(package: str) -> Iterator[tuple[Path, int, str]]:
 
 def test_features_use_only_the_listed_other_features() -> None:
     TopologicalSorter(FEATURE_USES).prepare()
-    assert_no_violations((path, line, f"the feature {own} must not import {other}")
-                         for path, line, other in imported_features("features")
-                         for own in [path.relative_to(ROOT).parts[1]]
-                         if other != own and other not in FEATURE_USES.get(own, ()))
+    assert_no_violations(
+        (path, line, f"the feature {own} must not import {other}")
+        for path, line, other in imported_features("features")
+        for own in [path.relative_to(ROOT).parts[1]]
+        if other != own and other not in FEATURE_USES.get(own, ())
+    )
 
 
 def test_the_server_reaches_features_through_their_list() -> None:
     listed = {feature for path, _, feature in imported_features("server") if path.name == "features.py"}
     assert listed == {path.parent.name for path in ROOT.glob("features/*/__init__.py")}
-    assert_no_violations((path, line, f"imports the feature {feature}; use a method of Feature")
-                         for path, line, feature in imported_features("server")
-                         if path.name != "features.py" and feature not in KNOWN_TO_SERVER)
+    assert_no_violations(
+        (path, line, f"imports the feature {feature}; use a method of Feature")
+        for path, line, feature in imported_features("server")
+        if path.name != "features.py" and feature not in KNOWN_TO_SERVER
+    )
 
 
 def test_nothing_is_unpickled() -> None:
-    assert_no_violations((path, line, f"imports {name}") for path in modules() for line, name in imports(path)
-                         if name.split(".")[0] in {"pickle", "marshal", "shelve", "dill", "cloudpickle"})
+    assert_no_violations(
+        (path, line, f"imports {name}")
+        for path in modules()
+        for line, name in imports(path)
+        if name.split(".")[0] in {"pickle", "marshal", "shelve", "dill", "cloudpickle"}
+    )
 
 
 # These build a client context with the defaults of the Python version.
 DEFAULT_TLS = re.compile(
     r"ssl\.(create_default_context|_create_\w+_context)|urllib\.request\.\w+|(requests|urllib3|httpx|aiohttp)\..+"
-    r"|smtplib\.\w+|ldap3\.Tls|aiokafka\.helpers\.create_ssl_context")
+    r"|smtplib\.\w+|ldap3\.Tls|aiokafka\.helpers\.create_ssl_context"
+)
 # These do so unless they are given this argument.
-TLS_ARGUMENTS = {"http.client.HTTPSConnection": "context", "trio.open_ssl_over_tcp_stream": "ssl_context",
-                 "aiosmtplib.SMTP": "tls_context", "aiosmtplib.send": "tls_context", "ldap3.Server": "tls",
-                 "aiormq.connect": "context", "aiormq.Connection": "context", "ftplib.FTP_TLS": "context",
-                 "opentelemetry.exporter.otlp.proto.http.trace_exporter.OTLPSpanExporter": "session"}
+TLS_ARGUMENTS = {
+    "http.client.HTTPSConnection": "context",
+    "trio.open_ssl_over_tcp_stream": "ssl_context",
+    "aiosmtplib.SMTP": "tls_context",
+    "aiosmtplib.send": "tls_context",
+    "ldap3.Server": "tls",
+    "aiormq.connect": "context",
+    "aiormq.Connection": "context",
+    "ftplib.FTP_TLS": "context",
+    "opentelemetry.exporter.otlp.proto.http.trace_exporter.OTLPSpanExporter": "session",
+}
 
 
 def own_client_contexts(source: str) -> Iterator[tuple[int, str]]:
     """The line and full name of each call that builds a TLS client context, itself or through a library."""
     nodes = list(ast.walk(ast.parse(source)))
-    imported = {alias.asname or alias.name: f"{node.module}.{alias.name}" if isinstance(node, ast.ImportFrom)
-                else alias.name for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)
-                for alias in node.names}
+    imported = {
+        alias.asname or alias.name: f"{node.module}.{alias.name}" if isinstance(node, ast.ImportFrom) else alias.name
+        for node in nodes
+        if isinstance(node, ast.Import | ast.ImportFrom)
+        for alias in node.names
+    }
     imported |= {name.partition(".")[0]: name.partition(".")[0] for name in imported if "." in name}
     for call in (node for node in nodes if isinstance(node, ast.Call)):
         first, dot, rest = ast.unparse(call.func).partition(".")
@@ -173,19 +232,28 @@ def own_client_contexts(source: str) -> Iterator[tuple[int, str]]:
 
 def test_tls_client_contexts_are_built_in_one_place() -> None:
     """Only the cluster's mutual TLS has its own, and a probe that connects to nothing."""
-    sources = {path: path.read_text() for path in modules()
-               if path.relative_to(ROOT).parts[0] not in {"outbound", "cluster"}
-               and path != ROOT / "protocols/ftp/ticket_probe.py"}
+    sources = {
+        path: path.read_text()
+        for path in modules()
+        if path.relative_to(ROOT).parts[0] not in {"outbound", "cluster"}
+        and path != ROOT / "protocols/ftp/ticket_probe.py"
+    }
     # Walking every module would take seconds.
     suspect = re.compile(r"ssl|HTTPS|urllib(?!\.parse)|requests|httpx|aio(http|rmq|kafka)|smtplib|ftplib|ldap3|otlp")
-    assert_no_violations((path, line, f"{name} builds a TLS client context; use outbound/tls.py")
-                         for path, source in sources.items() if suspect.search(source)
-                         for line, name in own_client_contexts(source))
+    assert_no_violations(
+        (path, line, f"{name} builds a TLS client context; use outbound/tls.py")
+        for path, source in sources.items()
+        if suspect.search(source)
+        for line, name in own_client_contexts(source)
+    )
 
 
 def test_no_source_file_exceeds_the_line_limit() -> None:
-    assert_no_violations((path, length, f"more than {MAX_LINES} lines; split the file") for path in modules()
-                         if (length := len(path.read_text().splitlines())) > MAX_LINES)
+    assert_no_violations(
+        (path, length, f"more than {MAX_LINES} lines; split the file")
+        for path in modules()
+        if (length := len(path.read_text().splitlines())) > MAX_LINES
+    )
 
 
 def module_of(path: Path) -> str:
@@ -195,8 +263,11 @@ def module_of(path: Path) -> str:
 def graph() -> dict[str, set[str]]:
     """Module -> the modules of this project that it imports, for types too."""
     known = {module_of(path): path for path in modules()}
-    return {module: {name if name in known else name.rpartition(".")[0] for _, name in imports(path)
-                     } & known.keys() - {module} for module, path in known.items()}
+    return {
+        module: {name if name in known else name.rpartition(".")[0] for _, name in imports(path)}
+        & known.keys() - {module}
+        for module, path in known.items()
+    }
 
 
 def test_modules_have_no_import_cycles() -> None:
@@ -224,11 +295,24 @@ def test_folders_have_no_import_cycles() -> None:
 
 
 def test_no_protocol_imports_another() -> None:
-    shared = ("host", "login_queue", "long_names", "pump", "tls", "tls_contexts", "tls_failures", "tls_tickets",
-              "tls_client_usage")
-    assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
-                         for line, name in imports(path) if name.startswith("raftmft.protocols.")
-                         and name.split(".")[2] not in (*shared, path.relative_to(ROOT).parts[1]))
+    shared = (
+        "host",
+        "login_queue",
+        "long_names",
+        "pump",
+        "tls",
+        "tls_contexts",
+        "tls_failures",
+        "tls_tickets",
+        "tls_client_usage",
+    )
+    assert_no_violations(
+        (path, line, f"imports {name}")
+        for path in (ROOT / "protocols").glob("*/**/*.py")
+        for line, name in imports(path)
+        if name.startswith("raftmft.protocols.")
+        and name.split(".")[2] not in (*shared, path.relative_to(ROOT).parts[1])
+    )
 
 
 def test_protocols_reach_files_only_through_a_file_session() -> None:
@@ -236,22 +320,53 @@ def test_protocols_reach_files_only_through_a_file_session() -> None:
     `whole_files`, `whole_upload`, `resumable` and `as2_upload` add operations to a session, and use its pacing and
     counting.
     """
-    public = ("session", "user_session", "handles", "attrs", "paths", "errors", "limits", "digests.DigestRequest",
-              "operation_ids", "write.buffers", "failures.LOST", "failures.message_of", "failures.reason_of",
-              "checksums", "whole_files", "whole_upload", "resumable", "stream_upload", "sender_view.Query",
-              "overlap.Access", "overlap.Kind", "overlap.Turn", "as2_upload")
-    assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").rglob("*.py")
-                         for line, name in imports(path) if name.startswith("raftmft.files.")
-                         and not name.removeprefix("raftmft.files.").startswith(public))
+    public = (
+        "session",
+        "user_session",
+        "handles",
+        "attrs",
+        "paths",
+        "errors",
+        "limits",
+        "digests.DigestRequest",
+        "operation_ids",
+        "write.buffers",
+        "failures.LOST",
+        "failures.message_of",
+        "failures.reason_of",
+        "checksums",
+        "whole_files",
+        "whole_upload",
+        "resumable",
+        "stream_upload",
+        "sender_view.Query",
+        "overlap.Access",
+        "overlap.Kind",
+        "overlap.Turn",
+        "as2_upload",
+    )
+    assert_no_violations(
+        (path, line, f"imports {name}")
+        for path in (ROOT / "protocols").rglob("*.py")
+        for line, name in imports(path)
+        if name.startswith("raftmft.files.") and not name.removeprefix("raftmft.files.").startswith(public)
+    )
 
 
 def test_scp_and_sftp_do_not_import_each_other() -> None:
-    assert_no_violations((path, line, f"imports {name}") for one, other in (("scp", "sftp"), ("sftp", "scp"))
-                         for path in (ROOT / "protocols/ssh" / one).glob("*.py")
-                         for line, name in imports(path) if name.startswith(f"raftmft.protocols.ssh.{other}."))
+    assert_no_violations(
+        (path, line, f"imports {name}")
+        for one, other in (("scp", "sftp"), ("sftp", "scp"))
+        for path in (ROOT / "protocols/ssh" / one).glob("*.py")
+        for line, name in imports(path)
+        if name.startswith(f"raftmft.protocols.ssh.{other}.")
+    )
 
 
 def test_only_the_ssh_server_and_the_sftp_clients_import_asyncssh() -> None:
-    assert {path.parent for path in modules() for _, name in imports(path)
-            if name.split(".")[0] == "asyncssh"} == {ROOT / "protocols/ssh", ROOT / "outbound/sftp",
-                                                     ROOT / "outbound/remote", ROOT / "repository/storage"}
+    assert {path.parent for path in modules() for _, name in imports(path) if name.split(".")[0] == "asyncssh"} == {
+        ROOT / "protocols/ssh",
+        ROOT / "outbound/sftp",
+        ROOT / "outbound/remote",
+        ROOT / "repository/storage",
+    }

@@ -22,8 +22,9 @@ pytestmark = pytest.mark.slow
 
 def python(*words: str) -> list[str]:
     """Runs Python in the checkout and returns the lines of its standard output."""
-    bench = subprocess.Popen([sys.executable, *words], cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                             text=True)
+    bench = subprocess.Popen(
+        [sys.executable, *words], cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
     try:
         printed, errors = bench.communicate(timeout=480)
     except BaseException:
@@ -43,13 +44,16 @@ def run(name: str, *options: str) -> list[str]:
 
 def test_every_benchmark_loads_and_has_help() -> None:
     """Fails when a benchmark imports something that has been renamed or removed."""
-    printed = python("-c", f"""
+    printed = python(
+        "-c",
+        f"""
 import contextlib
 from bench.__main__ import main
 for arguments in [[name] for name in {list(MODULES)}] + [["--rounds", "1"]]:
     with contextlib.suppress(SystemExit):
         main([*arguments, "--help"])
-""")
+""",
+    )
     started = [line.split()[2] for line in printed if line.startswith("usage: ./scripts/bench")]
     assert started == [*MODULES, "compare"], "options without a name select the comparison"
 
@@ -57,14 +61,22 @@ for arguments in [[name] for name in {list(MODULES)}] + [["--rounds", "1"]]:
 def test_the_list_names_every_benchmark(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--list"]) == 0
     listed = [line.split()[0] for line in capsys.readouterr().out.splitlines() if line.startswith(" ")]
-    present = [path.stem.replace("_", "-") for path in CHECKOUT.glob("bench/*/*.py")
-               if "\ndef add_options(" in path.read_text()]
+    present = [
+        path.stem.replace("_", "-")
+        for path in CHECKOUT.glob("bench/*/*.py")
+        if "\ndef add_options(" in path.read_text()
+    ]
     assert sorted(listed) == sorted(present)
 
 
-@pytest.mark.parametrize("name, suggestion", [
-    ("failovr", "failover"), ("etcd", "etcd-commits or etcd-reads"),
-    ("admin", "audit-log or transfer-search or panel or hardening or single-file")])
+@pytest.mark.parametrize(
+    "name, suggestion",
+    [
+        ("failovr", "failover"),
+        ("etcd", "etcd-commits or etcd-reads"),
+        ("admin", "audit-log or transfer-search or panel or hardening or single-file"),
+    ],
+)
 def test_an_unknown_name_gets_a_suggestion(name: str, suggestion: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([name]) == 2
     assert f"Did you mean {suggestion}?" in capsys.readouterr().err
@@ -81,18 +93,39 @@ def test_commits(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_snapshots(tmp_path: Path) -> None:
-    (line,) = run("snapshots", "--files", "3000", "--rounds", "1", "--seconds", "0.5", "--replay", "200",
-                  "--log-mb", "2", "--dir", str(tmp_path))
+    (line,) = run(
+        "snapshots",
+        "--files",
+        "3000",
+        "--rounds",
+        "1",
+        "--seconds",
+        "0.5",
+        "--replay",
+        "200",
+        "--log-mb",
+        "2",
+        "--dir",
+        str(tmp_path),
+    )
     rows = json.loads(line)["rows"]
-    assert {row["kind"] for row in rows} >= {"quiet", "one snapshot", "all snapshots", "install", "start, clean",
-                                             "start, killed", "long"}
+    assert {row["kind"] for row in rows} >= {
+        "quiet",
+        "one snapshot",
+        "all snapshots",
+        "install",
+        "start, clean",
+        "start, killed",
+        "long",
+    }
     assert next(row for row in rows if row["kind"] == "install")["installed"] == 1
 
 
 @pytest.mark.soak
 def test_audit_log(tmp_path: Path) -> None:
-    unpacked, packed = run("audit-log", "--records", "3000", "--unpacked", "1000", "--keep", "512",
-                           "--dir", str(tmp_path))
+    unpacked, packed = run(
+        "audit-log", "--records", "3000", "--unpacked", "1000", "--keep", "512", "--dir", str(tmp_path)
+    )
     assert json.loads(packed)["packs"] > json.loads(unpacked)["packs"] == 0
 
 
@@ -129,11 +162,24 @@ def test_catch_up(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_small_files(tmp_path: Path) -> None:
-    (line,) = run("small-files", "--only", "strict", "relaxed", "--sessions", "2", "--rounds", "1", "--seconds",
-                  "0.5", "--dir", str(tmp_path))
+    (line,) = run(
+        "small-files",
+        "--only",
+        "strict",
+        "relaxed",
+        "--sessions",
+        "2",
+        "--rounds",
+        "1",
+        "--seconds",
+        "0.5",
+        "--dir",
+        str(tmp_path),
+    )
     rows = json.loads(line)["rows"]
     assert [(row["subject"], row["way"]) for row in rows] == [
-        (f"raftmft {opens}", way) for way in ("put", "get") for opens in ("strict", "relaxed")]
+        (f"raftmft {opens}", way) for way in ("put", "get") for opens in ("strict", "relaxed")
+    ]
     assert all(row["per_s"] > 0 for row in rows)
     assert all(row["commits"] >= 2.0 for row in rows if row["way"] == "put")
 
@@ -159,8 +205,21 @@ def test_partners(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_site(tmp_path: Path) -> None:
-    (line,) = run("site", "--partners", "12", "--visits", "1", "--mix-visits", "10", "--slow-kb", "100",
-                  "--round-trip-ms", "20", "--dir", str(tmp_path))
+    (line,) = run(
+        "site",
+        "--partners",
+        "12",
+        "--visits",
+        "1",
+        "--mix-visits",
+        "10",
+        "--slow-kb",
+        "100",
+        "--round-trip-ms",
+        "20",
+        "--dir",
+        str(tmp_path),
+    )
     rows = [row for row in json.loads(line)["rows"] if row["subject"] != "sshd"]
     assert len({(row["part"], row["subject"]) for row in rows}) == 8 and not any(row["failed"] for row in rows)
     assert all(row["entries"] >= 2 and row["p50_ms"] > 20 for row in rows if row["part"] in ("kinds", "mix"))
@@ -227,12 +286,35 @@ def test_reclaim(tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.parametrize(("target", "parts"), [("directory", ["large", "clients", "site"]), ("minio", ["small"])])
 def test_backup(target: str, parts: list[str], tmp_path: Path) -> None:
-    (line,) = run("backup", "--target", target, "--only", *parts, "--large-files", "5", "--large-mb", "3",
-                  "--small-files", "200", "--rounds", "1", "--seconds", "1", "--dir", str(tmp_path))
+    (line,) = run(
+        "backup",
+        "--target",
+        target,
+        "--only",
+        *parts,
+        "--large-files",
+        "5",
+        "--large-mb",
+        "3",
+        "--small-files",
+        "200",
+        "--rounds",
+        "1",
+        "--seconds",
+        "1",
+        "--dir",
+        str(tmp_path),
+    )
     result = json.loads(line)
     first, changed, *_ = rows = result["rows"]
-    assert [row["step"] for row in rows] == ["first backup", "1% changed", "unchanged", "serves", "all local",
-                                             "extract"]
+    assert [row["step"] for row in rows] == [
+        "first backup",
+        "1% changed",
+        "unchanged",
+        "serves",
+        "all local",
+        "extract",
+    ]
     assert result["restic"].startswith("restic ") and all(row["seconds"] > 0 < row["restic_seconds"] for row in rows)
     assert changed["sent_bytes"] < first["sent_bytes"] / 2 and result["aims"]
     if "site" in parts:
@@ -261,8 +343,23 @@ def test_sweep() -> None:
 
 @pytest.mark.soak
 def test_compare(tmp_path: Path) -> None:
-    (line,) = run("compare", "--only", "sshd: large", "sshd: ls", "first", "floor", "sshd: 4 KiB", "--rounds", "1",
-                  "--scale", "0.02", "--dir", str(tmp_path), "--log", str(tmp_path / "log"))
+    (line,) = run(
+        "compare",
+        "--only",
+        "sshd: large",
+        "sshd: ls",
+        "first",
+        "floor",
+        "sshd: 4 KiB",
+        "--rounds",
+        "1",
+        "--scale",
+        "0.02",
+        "--dir",
+        str(tmp_path),
+        "--log",
+        str(tmp_path / "log"),
+    )
     rows = json.loads(line)["rows"]
     assert len(rows) == 7 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
     assert all(row["release"]["per_s"] > 0 for row in rows if row["peer"] == "sshd")
@@ -272,8 +369,24 @@ def test_compare(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_scaling(tmp_path: Path) -> None:
-    (line,) = run("scaling", "--nodes", "1", "3", "--rounds", "1", "--seconds", "2", "--sessions", "2", "--release", "",
-                  "--dir", str(tmp_path), "--plot", str(tmp_path / "plot.svg"))
+    (line,) = run(
+        "scaling",
+        "--nodes",
+        "1",
+        "3",
+        "--rounds",
+        "1",
+        "--seconds",
+        "2",
+        "--sessions",
+        "2",
+        "--release",
+        "",
+        "--dir",
+        str(tmp_path),
+        "--plot",
+        str(tmp_path / "plot.svg"),
+    )
     rows = json.loads(line)["rows"]
     assert len(rows) == (tmp_path / "plot.svg").read_text().count("<circle") == 10
     assert {row["sessions"] for row in rows} == {2}, "every size gets the same load"
@@ -282,8 +395,25 @@ def test_scaling(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_https(tmp_path: Path) -> None:
-    printed = subprocess.run(["scripts/bench", "https", "--rounds", "1", "--mib", "8", "--files", "5", "--memory-gb",
-                              "0.02", "--dir", tmp_path], cwd=CHECKOUT, stdout=subprocess.PIPE, check=True).stdout
+    printed = subprocess.run(
+        [
+            "scripts/bench",
+            "https",
+            "--rounds",
+            "1",
+            "--mib",
+            "8",
+            "--files",
+            "5",
+            "--memory-gb",
+            "0.02",
+            "--dir",
+            tmp_path,
+        ],
+        cwd=CHECKOUT,
+        stdout=subprocess.PIPE,
+        check=True,
+    ).stdout
     result = json.loads(printed)
     assert {row["subject"] for row in result["rows"] if row["per_s"] > 0} == {"https", "tus", "sftp", "nginx"}
     assert [row["operation"] for row in result["memory"]] == ["put", "zip"] * 2
@@ -310,14 +440,18 @@ def test_file_cost(tmp_path: Path) -> None:
     assert [(round(row["barriers"]), round(row["requests"])) for row in (put, get)] == [(1, 2), (2, 3)]
     node, *workers = put["processes"].values()
     serving_worker = max(workers, key=lambda row: row["calls"])
-    assert all(row[column] > 0 for row in (put, get, node, serving_worker)
-               for column in ("calls", "c_calls", "messages", "cpu_ms"))
+    assert all(
+        row[column] > 0
+        for row in (put, get, node, serving_worker)
+        for column in ("calls", "c_calls", "messages", "cpu_ms")
+    )
 
 
 @pytest.mark.soak
 def test_bandwidth(tmp_path: Path) -> None:
-    (line,) = run("bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download",
-                  "--dir", str(tmp_path))
+    (line,) = run(
+        "bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download", "--dir", str(tmp_path)
+    )
     assert [row["limit"] for row in json.loads(line)["rows"]] == ["group"]
 
 

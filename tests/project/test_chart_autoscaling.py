@@ -32,7 +32,12 @@ def test_exactly_one_autoscaler_runs():
     builtin = specs_of(helm_template(f"{ON},autoscaling.scaleUpSeconds=null"))
     assert ("HorizontalPodAutoscaler", "files") not in builtin and scale_rights(builtin)
     assert json.loads(builtin["StatefulSet", "files"]["metadata"]["annotations"][ANNOTATION]) == {
-        "minReplicas": 3, "maxReplicas": 7, "sessionsPerMember": 200, "scaleUpSeconds": 30, "scaleDownSeconds": 900}
+        "minReplicas": 3,
+        "maxReplicas": 7,
+        "sessionsPerMember": 200,
+        "scaleUpSeconds": 30,
+        "scaleDownSeconds": 900,
+    }
     assert builtin["StatefulSet", "files"]["spec"]["replicas"] == 3 and ("Job", "files-handover") not in builtin
     hpa = specs_of(helm_template(ON, "--api-versions=custom.metrics.k8s.io/v1beta1"))
     (metric,) = hpa["HorizontalPodAutoscaler", "files"]["spec"]["metrics"]
@@ -43,16 +48,23 @@ def test_exactly_one_autoscaler_runs():
 
 @pytest.mark.slow
 @needs_helm
-@pytest.mark.parametrize(("values", "owners", "replicas", "mode", "hooks"), [
-    (ON, [owner("helm", "Apply", "selector", "replicas")], None, "omit", "pre-upgrade,pre-rollback"),
-    (ON, [owner("helm", "Update", "selector")], 6, "set", "pre-rollback"),
-    (ON, None, 5, "set", "pre-rollback"),  # the StatefulSet was deleted without its pods
-    ("replicas=3", [owner(FIELD_MANAGER, "Update", "replicas")], 3, "set", "pre-upgrade,pre-rollback")])
+@pytest.mark.parametrize(
+    ("values", "owners", "replicas", "mode", "hooks"),
+    [
+        (ON, [owner("helm", "Apply", "selector", "replicas")], None, "omit", "pre-upgrade,pre-rollback"),
+        (ON, [owner("helm", "Update", "selector")], 6, "set", "pre-rollback"),
+        (ON, None, 5, "set", "pre-rollback"),  # the StatefulSet was deleted without its pods
+        ("replicas=3", [owner(FIELD_MANAGER, "Update", "replicas")], 3, "set", "pre-upgrade,pre-rollback"),
+    ],
+)
 def test_an_upgrade_omits_the_number_of_pods_only_where_that_keeps_it(tmp_path, values, owners, replicas, mode, hooks):
     def change(answers):
         answers[SETS] = {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": []}
-        answers[HPA] = {"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
-                        "metadata": {"name": "files"}}
+        answers[HPA] = {
+            "apiVersion": "autoscaling/v2",
+            "kind": "HorizontalPodAutoscaler",
+            "metadata": {"name": "files"},
+        }
         answers[f"{SETS}/files"]["metadata"]["managedFields"] = owners
         if owners is None:
             del answers[f"{SETS}/files"]
@@ -66,9 +78,15 @@ def test_an_upgrade_omits_the_number_of_pods_only_where_that_keeps_it(tmp_path, 
     assert job["spec"]["template"]["spec"]["containers"][0]["args"][0] == mode
 
 
-@pytest.mark.parametrize(("mode", "operation", "remaining"), [
-    ("omit", "Apply", [FIELD_MANAGER, "kubectl"]), ("set", "Apply", ["helm", "kubectl"]), ("omit", "Update", None),
-    ("trust", "Update", [FIELD_MANAGER, "kubectl"])])
+@pytest.mark.parametrize(
+    ("mode", "operation", "remaining"),
+    [
+        ("omit", "Apply", [FIELD_MANAGER, "kubectl"]),
+        ("set", "Apply", ["helm", "kubectl"]),
+        ("omit", "Update", None),
+        ("trust", "Update", [FIELD_MANAGER, "kubectl"]),
+    ],
+)
 def test_the_hook_transfers_ownership_of_the_replicas_field(mode, operation, remaining):
     patches = []
 
@@ -77,9 +95,16 @@ def test_the_hook_transfers_ownership_of_the_replicas_field(mode, operation, rem
             patches.append(patch)
         if group == "batch":
             return {"metadata": {"managedFields": [owner("helm", operation)]}}
-        return {"metadata": {"resourceVersion": "7", "managedFields": [
-            owner("helm", "Apply", "selector", "replicas"), owner(FIELD_MANAGER, "Update", "replicas"),
-            owner("kubectl", "Update", "replicas")]}}
+        return {
+            "metadata": {
+                "resourceVersion": "7",
+                "managedFields": [
+                    owner("helm", "Apply", "selector", "replicas"),
+                    owner(FIELD_MANAGER, "Update", "replicas"),
+                    owner("kubectl", "Update", "replicas"),
+                ],
+            }
+        }
 
     refusal = runpy.run_path(str(CHART / "files/pre_apply.py"))["hand_over"](mode, "files", "files-handover", send)
     if remaining is None:
@@ -87,8 +112,11 @@ def test_the_hook_transfers_ownership_of_the_replicas_field(mode, operation, rem
     else:
         (patch,) = patches
         assert not refusal and list(patch) == ["metadata"] and patch["metadata"]["resourceVersion"] == "7"
-        assert [entry["manager"] for entry in patch["metadata"]["managedFields"]
-                if "f:replicas" in entry["fieldsV1"]["f:spec"]] == remaining
+        assert [
+            entry["manager"]
+            for entry in patch["metadata"]["managedFields"]
+            if "f:replicas" in entry["fieldsV1"]["f:spec"]
+        ] == remaining
 
 
 @pytest.mark.parametrize(("mode", "fails"), [("omit", True), ("set", False), ("trust", False)])

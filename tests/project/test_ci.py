@@ -26,32 +26,45 @@ def run(tmp_path):
     env = {"PATH": os.environ["PATH"]}  # in a git hook, variables name the real repository
 
     def run(command, before="true"):
-        subprocess.run(f"git init -q && mkdir docs && echo a > docs/a && git add . && {before}", shell=True,
-                       cwd=tmp_path, env=env, check=True)
-        return subprocess.run([CHECKOUT / ".ci/unchanged", "sh", "-c", command], cwd=tmp_path, env=env,
-                              capture_output=True, text=True)
+        subprocess.run(
+            f"git init -q && mkdir docs && echo a > docs/a && git add . && {before}",
+            shell=True,
+            cwd=tmp_path,
+            env=env,
+            check=True,
+        )
+        return subprocess.run(
+            [CHECKOUT / ".ci/unchanged", "sh", "-c", command], cwd=tmp_path, env=env, capture_output=True, text=True
+        )
+
     return run
 
 
-@pytest.mark.parametrize(("before", "name"), [
-    ("touch :memory:.index && git add .", ":memory:.index"),
-    ("touch 'setup.cfg 2'", "setup.cfg 2"),
-    ("mkdir .out && touch .out/a", ".out"),
-])
+@pytest.mark.parametrize(
+    ("before", "name"),
+    [
+        ("touch :memory:.index && git add .", ":memory:.index"),
+        ("touch 'setup.cfg 2'", "setup.cfg 2"),
+        ("mkdir .out && touch .out/a", ".out"),
+    ],
+)
 def test_an_unknown_top_level_entry_fails_the_run(run, before, name):
     done = run("echo ran", before)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"top of the checkout: {name};" in done.stderr
 
 
-@pytest.mark.parametrize(("command", "path"), [
-    ("touch :memory:.index", "./:memory:.index"),
-    ("echo b > docs/a", "./docs/a"),
-    ("rm docs/a", "./docs/a"),
-    ("chmod +x docs/a", "./docs/a"),
-    ("mkdir docs/build", "./docs/build"),
-    ("touch drill-1", "./drill-1"),
-])
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        ("touch :memory:.index", "./:memory:.index"),
+        ("echo b > docs/a", "./docs/a"),
+        ("rm docs/a", "./docs/a"),
+        ("chmod +x docs/a", "./docs/a"),
+        ("mkdir docs/build", "./docs/build"),
+        ("touch drill-1", "./drill-1"),
+    ],
+)
 def test_a_command_that_changes_the_checkout_fails(run, command, path):
     done = run(command)
     assert done.returncode == 1 and path in done.stderr

@@ -35,9 +35,13 @@ case $1 in
 esac
 """
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(
-    not (shutil.which("dpkg") and shutil.which("deb-systemd-invoke") and is_in_history(RELEASED_0_2)),
-    reason="dpkg, deb-systemd-invoke or the history is missing")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not (shutil.which("dpkg") and shutil.which("deb-systemd-invoke") and is_in_history(RELEASED_0_2)),
+        reason="dpkg, deb-systemd-invoke or the history is missing",
+    ),
+]
 
 
 def write_program(path: Path, text: str) -> None:
@@ -60,9 +64,20 @@ class Host:
         self._env = {"PATH": f"{folder}/bin:/usr/sbin:/usr/bin:/sbin:/bin", "UNITS": str(self.units)}
 
     def dpkg(self, *words: object) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(["dpkg", f"--root={self.root}", f"--log={os.devnull}", "--force-not-root",
-                               "--force-script-chrootless", "--force-unsafe-io", *map(str, words)],
-                              env=self._env, capture_output=True, text=True)
+        return subprocess.run(
+            [
+                "dpkg",
+                f"--root={self.root}",
+                f"--log={os.devnull}",
+                "--force-not-root",
+                "--force-script-chrootless",
+                "--force-unsafe-io",
+                *map(str, words),
+            ],
+            env=self._env,
+            capture_output=True,
+            text=True,
+        )
 
     def install(self, version: int, commit: str = CURRENT, **endings: str) -> subprocess.CompletedProcess[str]:
         """Installs a package with the scripts of a commit. `endings` are appended to the scripts of their names."""
@@ -78,7 +93,8 @@ class Host:
             write_program(tree / "DEBIAN" / name, text + endings.get(name, ""))
         (tree / "DEBIAN").chmod(0o755)
         (tree / "DEBIAN/control").write_text(
-            f"Package: raftmft\nVersion: {version}\nArchitecture: all\nMaintainer: a <a@localhost>\nDescription: a\n")
+            f"Package: raftmft\nVersion: {version}\nArchitecture: all\nMaintainer: a <a@localhost>\nDescription: a\n"
+        )
         (tree / "program").write_text(str(version))
         subprocess.run(["dpkg-deb", "-Znone", "--root-owner-group", "--build", tree], check=True, capture_output=True)
         return self.dpkg("--install", f"{tree}.deb")
@@ -101,9 +117,15 @@ def host(tmp_path: Path) -> Host:
 
 
 @pytest.mark.parametrize("old", [RELEASED_0_2, CURRENT])
-@pytest.mark.parametrize(("enablement", "is_running"), [
-    ("disabled", True), ("enabled", False), pytest.param("enabled", True, marks=pytest.mark.soak),
-    pytest.param("disabled", False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("enablement", "is_running"),
+    [
+        ("disabled", True),
+        ("enabled", False),
+        pytest.param("enabled", True, marks=pytest.mark.soak),
+        pytest.param("disabled", False, marks=pytest.mark.soak),
+    ],
+)
 def test_an_upgrade_restarts_the_node_only_if_it_ran(host: Host, old: str, enablement: str, is_running: bool) -> None:
     host.install(1, old)
     assert host.running() == {}
@@ -155,12 +177,17 @@ def test_an_aborted_removal_restarts_both_units_and_a_reinstallation_starts_none
     assert host.install(2).returncode == 0 and host.running() == {}
 
 
-@pytest.mark.parametrize(("path", "text", "is_reported"), [
-    (f"etc/systemd/system/{NODE}", "ExecStart=/opt/raftmft/bin/raftmft node\n", True),
-    (f"etc/systemd/system/{NODE}", "ExecStart=/usr/lib/raftmft/bin/raftmft node --data-dir /srv\n", False),
-    ("usr/local/bin/raftmft", "#!/bin/sh\n", True)])
-def test_another_installation_that_overrides_the_package_is_reported(host: Host, path: str, text: str,
-                                                                     is_reported: bool) -> None:
+@pytest.mark.parametrize(
+    ("path", "text", "is_reported"),
+    [
+        (f"etc/systemd/system/{NODE}", "ExecStart=/opt/raftmft/bin/raftmft node\n", True),
+        (f"etc/systemd/system/{NODE}", "ExecStart=/usr/lib/raftmft/bin/raftmft node --data-dir /srv\n", False),
+        ("usr/local/bin/raftmft", "#!/bin/sh\n", True),
+    ],
+)
+def test_another_installation_that_overrides_the_package_is_reported(
+    host: Host, path: str, text: str, is_reported: bool
+) -> None:
     write_program(host.root / path, text)
     done = host.install(1)
     assert done.returncode == 0

@@ -17,8 +17,9 @@ BUNDLED = {"base", "queues", "traces"}
 
 def locked_versions(groups, **environment):
     markers = {entry: Requirement(entry.text.partition(" \\")[0]).marker for entry in lockfile.select(groups)}
-    return {entry.name: entry.version for entry, marker in markers.items()
-            if not marker or marker.evaluate(environment)}
+    return {
+        entry.name: entry.version for entry, marker in markers.items() if not marker or marker.evaluate(environment)
+    }
 
 
 @pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
@@ -82,9 +83,15 @@ def test_every_vendored_file_belongs_to_a_listed_library():
         assert {file.name for file in directory.iterdir() if "LICENSE" not in file.name} == {*listed, "libraries.toml"}
 
 
-@pytest.mark.parametrize(("license", "texts", "error"), [
-    ("GPL-3.0-only", {"COPYING": "text"}, "review it"), ("MIT AND GPL-3.0-only", {"COPYING": "text"}, "review it"),
-    ("", {"LICENSE": "text"}, "review it"), ("MIT", {}, "no license file")])
+@pytest.mark.parametrize(
+    ("license", "texts", "error"),
+    [
+        ("GPL-3.0-only", {"COPYING": "text"}, "review it"),
+        ("MIT AND GPL-3.0-only", {"COPYING": "text"}, "review it"),
+        ("", {"LICENSE": "text"}, "review it"),
+        ("MIT", {}, "no license file"),
+    ],
+)
 def test_a_library_without_an_accepted_license_is_refused(license, texts, error):
     with pytest.raises(SystemExit, match=error):
         components.check(components.Component("library", license, texts=texts))

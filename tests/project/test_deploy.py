@@ -35,8 +35,9 @@ def test_image_and_package_have_the_optional_features():
     setup.read(CHECKOUT / "setup.cfg")
     development = {"test", "test-all", "check", "package", "fuzz", "docs", "lock", "workflows"}
     extras = set(setup["options.extras_require"]) - development
-    image, control = ((CHECKOUT / path).read_text() for path in (
-        "deploy/container/Containerfile", "deploy/debian/control"))
+    image, control = (
+        (CHECKOUT / path).read_text() for path in ("deploy/container/Containerfile", "deploy/debian/control")
+    )
     assert GROUPS == {"base", *extras}
     assert set(re.search(r"extras=(\S+)", (CHECKOUT / "scripts/install").read_text())[1].split(",")) == extras
     programs = {"gpg", "gpg-agent", "openssh-client", "ca-certificates"}
@@ -77,11 +78,17 @@ def test_the_rendered_chart_is_consistent_with_the_node_settings():
     assert {container[key]["httpGet"]["path"] for key in container if key.endswith("Probe")} < set(OPEN_PATHS)
     hook = pre_stop.make_context("", [*container["lifecycle"]["preStop"]["exec"]["command"][2:], "--data-dir=d"])
     assert pod["terminationGracePeriodSeconds"] == (
-        hook.params["timeout"] + settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S)
+        hook.params["timeout"] + settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S
+    )
     assert stateful["replicas"] == 3
-    assert host_spread(stateful) == {"topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "minDomains": 3,
-                                     "whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor",
-                                     "labelSelector": {"matchLabels": labels}}
+    assert host_spread(stateful) == {
+        "topologyKey": "kubernetes.io/hostname",
+        "maxSkew": 1,
+        "minDomains": 3,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "nodeTaintsPolicy": "Honor",
+        "labelSelector": {"matchLabels": labels},
+    }
     probe = container["livenessProbe"]
     assert probe["periodSeconds"] * probe["failureThreshold"] + probe["terminationGracePeriodSeconds"] < 180
 
@@ -136,8 +143,9 @@ def test_an_upgrade_that_the_volumes_cannot_follow_is_refused_with_the_next_step
     with installed(tmp_path, 3, "abc", min_domains=3) as options:
         assert 'keep it at 100Gi, or follow "Grow' in helm_template("storage.size=200Gi", *options).stderr
         assert "set storage.changeOwner=true" in helm_template("securityContext.runAsUser=1234", *options).stderr
-        pod = stateful_set("storage.size=102400Mi,storage.changeOwner=true,podSecurityContext.runAsUser=1234",
-                           *options)["template"]["spec"]
+        pod = stateful_set(
+            "storage.size=102400Mi,storage.changeOwner=true,podSecurityContext.runAsUser=1234", *options
+        )["template"]["spec"]
     assert "chown -hR 1234 " in pod["initContainers"][0]["command"][-1]
     assert pod["securityContext"]["fsGroup"] == 10022
 
@@ -147,12 +155,26 @@ def test_an_upgrade_that_the_volumes_cannot_follow_is_refused_with_the_next_step
 def test_standard_chart_values_are_applied_to_the_pod(tmp_path):
     helper, mount = {"name": "helper", "image": "i"}, {"name": "backups", "mountPath": "/backups"}
     volume, source = {"name": "backups", "emptyDir": {}}, {"secretRef": {"name": "s3"}}
-    (tmp_path / "values").write_text(json.dumps({
-        "settings": {"large": 30_000_000}, "extraEnv": [{"name": "RAFTMFT_SET_WORKERS", "value": 4}],
-        "extraEnvFrom": [source], "extraVolumes": [volume], "extraVolumeMounts": [mount], "sidecars": [helper],
-        "initContainers": [helper], "affinity": {"nodeAffinity": {}}, "priorityClassName": "high",
-        "imagePullPolicy": "Never", "annotations": {"cost": 1_000_000}, "podLabels": {"team": 7},
-        "podAnnotations": {"prometheus.io/scrape": False}, "securityContext": {"readOnlyRootFilesystem": False}}))
+    (tmp_path / "values").write_text(
+        json.dumps(
+            {
+                "settings": {"large": 30_000_000},
+                "extraEnv": [{"name": "RAFTMFT_SET_WORKERS", "value": 4}],
+                "extraEnvFrom": [source],
+                "extraVolumes": [volume],
+                "extraVolumeMounts": [mount],
+                "sidecars": [helper],
+                "initContainers": [helper],
+                "affinity": {"nodeAffinity": {}},
+                "priorityClassName": "high",
+                "imagePullPolicy": "Never",
+                "annotations": {"cost": 1_000_000},
+                "podLabels": {"team": 7},
+                "podAnnotations": {"prometheus.io/scrape": False},
+                "securityContext": {"readOnlyRootFilesystem": False},
+            }
+        )
+    )
     resources = specs_of(helm_template("platformAssignsUser=true", f"--values={tmp_path}/values"))
     assert all(one["metadata"]["annotations"]["cost"] == "1000000" for one in resources.values())
     metadata, pod = resources["StatefulSet", "files"]["spec"]["template"].values()
@@ -165,7 +187,10 @@ def test_standard_chart_values_are_applied_to_the_pod(tmp_path):
     assert volume in pod["volumes"] and mount in container["volumeMounts"]
     assert (pod["affinity"], pod["priorityClassName"]) == ({"nodeAffinity": {}}, "high")
     assert container["imagePullPolicy"] == "Never" and container["securityContext"] == {
-        "readOnlyRootFilesystem": False, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+        "readOnlyRootFilesystem": False,
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]},
+    }
     assert set(pod["securityContext"]) == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
 
 
@@ -212,4 +237,7 @@ def test_the_chart_gives_each_pod_a_service_with_its_ftp_ports():
     assert settings.ftp_advertise == "files-2.ftp.example"
     assert service["selector"] == {"statefulset.kubernetes.io/pod-name": "files-2"}
     assert {one["port"]: one.get("targetPort", one["port"]) for one in service["ports"]} == {
-        21: settings.ftp_port, 990: settings.ftp_implicit_port, **{port: port for port in settings.passive_ports}}
+        21: settings.ftp_port,
+        990: settings.ftp_implicit_port,
+        **{port: port for port in settings.passive_ports},
+    }

@@ -62,8 +62,9 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The data directory of a cluster of one that was stopped cleanly, with every kind of file."""
     folder = tmp_path_factory.mktemp("formats") / "d"
     sftp, peer, gossip, admin = free_ports(4)
-    make_cluster("files", [FirstMember(folder, Settings("n1", "127.0.0.1", "127.0.0.1", sftp, peer, gossip,
-                                                        admin_port=admin))])
+    make_cluster(
+        "files", [FirstMember(folder, Settings("n1", "127.0.0.1", "127.0.0.1", sftp, peer, gossip, admin_port=admin))]
+    )
     data_dir = DataDir(folder)
     journal = Journal(str(data_dir.journal))
     journal.add(b"\x01", 1, 0)
@@ -94,8 +95,12 @@ def member(template: Path, tmp_path: Path) -> DataDir:
 
 
 def snapshot(folder: Path) -> dict[str, bytes]:
-    return {name: path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()
-            if (name := str(path.relative_to(folder))) not in MADE_AT_RUN}
+    return {
+        name: path.read_bytes()
+        for path in sorted(folder.rglob("*"))
+        if path.is_file()
+        if (name := str(path.relative_to(folder))) not in MADE_AT_RUN
+    }
 
 
 def rewrite(path: Path, known: int, place: tuple[int, str] | tuple[bytes, bytes]) -> None:
@@ -114,8 +119,9 @@ def rewrite(path: Path, known: int, place: tuple[int, str] | tuple[bytes, bytes]
 def run(*words: object) -> subprocess.CompletedProcess[str]:
     plain = {name: value for name, value in os.environ.items() if not name.startswith("RAFTMFT")}
     arguments = [*forked.RAFTMFT, *map(str, words)]
-    with forked.popen(arguments, env=plain, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                      stderr=subprocess.PIPE) as process:
+    with forked.popen(
+        arguments, env=plain, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    ) as process:
         try:
             printed = process.communicate(timeout=150)
         finally:
@@ -130,18 +136,22 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     assert f"format {OTHER}" in line and str(known) in line.split(f"format {OTHER}", 1)[1], line
 
 
-@pytest.mark.parametrize(("name", "known", "place"), [
-    ("seed.json", datadir.SEED_FORMAT, (b'"format": ', b"")),
-    ("raft/journal.*", segment.VERSION, (16, "<I")),
-    ("raft/snapshot.*", snapshots.VERSION, (16, "<I")),
-    ("raft/checkpoint/record", checkpoint.VERSION, (16, "<I")),
-    ("state/state.db", database.FORMAT_VERSION, (60, ">I")),
-    ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC + b"0" * (datadir.CLEAN_DIGITS - 1), b"")),
-    ("chunks/*.seg", format.VERSION, (8, ">I")),
-    ("keys/cluster.key", keyring.VERSION, (8, ">I")),
-])
+@pytest.mark.parametrize(
+    ("name", "known", "place"),
+    [
+        ("seed.json", datadir.SEED_FORMAT, (b'"format": ', b"")),
+        ("raft/journal.*", segment.VERSION, (16, "<I")),
+        ("raft/snapshot.*", snapshots.VERSION, (16, "<I")),
+        ("raft/checkpoint/record", checkpoint.VERSION, (16, "<I")),
+        ("state/state.db", database.FORMAT_VERSION, (60, ">I")),
+        ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC + b"0" * (datadir.CLEAN_DIGITS - 1), b"")),
+        ("chunks/*.seg", format.VERSION, (8, ">I")),
+        ("keys/cluster.key", keyring.VERSION, (8, ">I")),
+    ],
+)
 def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
-        member: DataDir, name: str, known: int, place: tuple[int, str] | tuple[bytes, bytes]) -> None:
+    member: DataDir, name: str, known: int, place: tuple[int, str] | tuple[bytes, bytes]
+) -> None:
     (path,) = member.path.glob(name)
     rewrite(path, known, place)
     if name == "raft/journal.*":  # whole, as that other version would have left it
@@ -215,10 +225,19 @@ def test_every_backup_object_has_a_magic_and_another_version_is_refused(tmp_path
     made = memory.back_up(repository, tmp_path, memory.blobs([1]))
     repository.retire(["0" * 32], "pruned")
     change_passphrase(storage, repository.keys, memory.PASSPHRASE, memory.PASSPHRASE)
-    magics = {"config": b"RMFTREPO", "config.copy": b"RMFTREPO", "packs": b"RMFTPACK", "index": b"RMFTINDX",
-              "snapshots": b"RMFTBSNP", "owners": b"RMFTOWNR", "retired": b"RMFTRETD", "successions": b"RMFTSUCC"}
+    magics = {
+        "config": b"RMFTREPO",
+        "config.copy": b"RMFTREPO",
+        "packs": b"RMFTPACK",
+        "index": b"RMFTINDX",
+        "snapshots": b"RMFTBSNP",
+        "owners": b"RMFTOWNR",
+        "retired": b"RMFTRETD",
+        "successions": b"RMFTSUCC",
+    }
     assert {(name.partition("/")[0], data[:12]) for name, data in storage.objects.items()} == {
-        (kind, magic + keys.VERSION.to_bytes(4)) for kind, magic in magics.items()}
+        (kind, magic + keys.VERSION.to_bytes(4)) for kind, magic in magics.items()
+    }
     storage.objects = {name: data[:8] + OTHER.to_bytes(4) + data[12:] for name, data in storage.objects.items()}
     for read in (lambda: keys.unlock(storage, PASSPHRASE), lambda: read_snapshot(repository, made.id)):
         with pytest.raises(ObjectDamaged, match=f"format {OTHER}, but this version supports format {keys.VERSION}"):

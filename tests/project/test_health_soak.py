@@ -30,9 +30,18 @@ def test_events_that_would_harm_a_majority_are_refused():
         plan_round(0, 3, events=["hung-leader", "damaged-log"])
 
 
-@pytest.mark.parametrize(("said", "expected"), [
-    ([], None), ([1, 1, 1], None), ([1, 1, 1, 1], 1), ([0, 2, 2, 2, 2], 2), ([2, 1, 2, 2], 1), ([1, 1, 1, 1, 0], 0),
-    ([1, 1, None, 1, 1, 1], None)])
+@pytest.mark.parametrize(
+    ("said", "expected"),
+    [
+        ([], None),
+        ([1, 1, 1], None),
+        ([1, 1, 1, 1], 1),
+        ([0, 2, 2, 2, 2], 2),
+        ([2, 1, 2, 2], 1),
+        ([1, 1, 1, 1, 0], 0),
+        ([1, 1, None, 1, 1, 1], None),
+    ],
+)
 def test_the_promised_tolerance_is_the_lowest_reported_within_15_seconds(said, expected):
     assert promised([(5.0 * number, can_lose) for number, can_lose in enumerate(said)]) == expected
 

@@ -35,20 +35,24 @@ def imported_tests(source: str) -> Iterator[str]:
         yield from (match[0] for alias in node.names if (match := TEST_MODULE_NAME.match(package + alias.name)))
 
 
-@pytest.mark.parametrize(("source", "expected"), [
-    ("from tests.a.test_b import c", ["tests.a.test_b"]),
-    ("def f():\n    from tests.a import (\n        b,\n        test_c,\n    )", ["tests.a.test_c"]),
-    ("import tests.a.conftest as b", ["tests.a.conftest"]),
-    ("from tests.support.a import b", []),
-])
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("from tests.a.test_b import c", ["tests.a.test_b"]),
+        ("def f():\n    from tests.a import (\n        b,\n        test_c,\n    )", ["tests.a.test_c"]),
+        ("import tests.a.conftest as b", ["tests.a.conftest"]),
+        ("from tests.support.a import b", []),
+    ],
+)
 def test_each_form_of_import_is_recognized(source: str, expected: list[str]) -> None:
     assert list(imported_tests(source)) == expected
 
 
 def test_nothing_imports_a_test_module() -> None:
     paths = [path for directory in ("tests", "bench", "scripts") for path in (CHECKOUT / directory).rglob("*.py")]
-    found = [f"{path.relative_to(CHECKOUT)} imports {name}" for path in paths
-             for name in imported_tests(path.read_text())]
+    found = [
+        f"{path.relative_to(CHECKOUT)} imports {name}" for path in paths for name in imported_tests(path.read_text())
+    ]
     assert not found, "move what is shared to tests/support"
 
 

@@ -23,9 +23,22 @@ pytestmark = pytest.mark.slow
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
 NAMES = set(inspect.signature(fields).parameters)
-NEEDS = {"session": "session", "user": "user", "username": "user", "address": "address", "client": "address",
-         "member": "member", "_member": "member", "target": "member", "upload": "upload", "index": "index",
-         "epoch": "epoch", "worker": "worker", "chunk_id": "chunk", "index_id": "chunk"}
+NEEDS = {
+    "session": "session",
+    "user": "user",
+    "username": "user",
+    "address": "address",
+    "client": "address",
+    "member": "member",
+    "_member": "member",
+    "target": "member",
+    "upload": "upload",
+    "index": "index",
+    "epoch": "epoch",
+    "worker": "worker",
+    "chunk_id": "chunk",
+    "index_id": "chunk",
+}
 """What is called so in the code of a call's values -> the field that the call must have."""
 NOUNS = re.compile(r"\b(session|user|member|upload|worker|chunk|epoch)s? %")
 """What is named so in a call's text."""
@@ -108,15 +121,19 @@ def test_the_checker_finds_log_calls_and_their_required_and_given_fields() -> No
 
 def test_operation_lines_use_the_same_names() -> None:
     requests = Rename(4, (b"x",), (b"y",), False), EndUpload(4, 9, (b"x",), False), EndSession(4, "closed")
-    found = {name for request in requests
-             for name in oplog._fields(request, "a.1", ("ann", "192.0.2.1:7"), None, 12, "ok", 3.0)}
+    found = {
+        name
+        for request in requests
+        for name in oplog._fields(request, "a.1", ("ann", "192.0.2.1:7"), None, 12, "ok", 3.0)
+    }
     assert {"op", "session", "upload", "reason"} <= found
     assert found - NAMES == {"path", "target", "outcome", "ms"}
 
 
 def test_empty_fields_are_omitted_and_user_names_are_sanitized() -> None:
-    assert fields(session=0, user="", member="n1", chunk=bytes(range(32))) == {"fields": {
-        "session": 0, "member": "n1", "chunk": "0001020304050607"}}
+    assert fields(session=0, user="", member="n1", chunk=bytes(range(32))) == {
+        "fields": {"session": 0, "member": "n1", "chunk": "0001020304050607"}
+    }
     (user,) = fields(user="x\n" * 999)["fields"].values()
     assert len(user) == MAX_USER_CHARS and "\n" not in user
     record = logging.LogRecord("raftmft.x", logging.INFO, "f", 1, "x", (), None)

@@ -28,9 +28,14 @@ TOO_NEW = (
 
 
 def compiled(candidates: dict[str, str], library_path: str) -> dict[str, Any]:
-    return json.loads(subprocess.check_output(
-        [sys.executable, "-m", "tests.support.sql_statements"], input=json.dumps(candidates).encode(), cwd=ROOT.parent,
-        env={**os.environ, "LD_LIBRARY_PATH": library_path}))
+    return json.loads(
+        subprocess.check_output(
+            [sys.executable, "-m", "tests.support.sql_statements"],
+            input=json.dumps(candidates).encode(),
+            cwd=ROOT.parent,
+            env={**os.environ, "LD_LIBRARY_PATH": library_path},
+        )
+    )
 
 
 @pytest.mark.skipif(not (OLDEST / "libsqlite3.so.0").exists(), reason="SQLite 3.34 is missing")
@@ -46,8 +51,11 @@ def test_no_statement_needs_a_newer_version() -> None:
     refused = {}
     for sql, place in candidates.items():
         old_error, new_error = old["errors"][sql], new["errors"][sql]
-        if old_error and not is_syntax_error(new_error) and (
-                not new_error or is_syntax_error(old_error) or newer_functions & set(re.findall(r"(\w+)\(", sql))):
+        if (
+            old_error
+            and not is_syntax_error(new_error)
+            and (not new_error or is_syntax_error(old_error) or newer_functions & set(re.findall(r"(\w+)\(", sql)))
+        ):
             refused[place] = f"{old_error}: {sql}"
     assert refused.keys() >= set(TOO_NEW)
     assert {place: error for place, error in refused.items() if place not in TOO_NEW} == {}

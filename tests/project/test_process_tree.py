@@ -22,8 +22,11 @@ while any(child.poll() is None for child in children):
 
 def test_short_lived_threads_and_descriptors_do_not_disturb_a_listing(tmp_path):
     kept = str(tmp_path.resolve() / "kept")
-    with subprocess.Popen([sys.executable, "-S", "-c", BUSY_NODE, kept, forked.WORKER_MODULE],
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
+    with subprocess.Popen(
+        [sys.executable, "-S", "-c", BUSY_NODE, kept, forked.WORKER_MODULE],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as node:
         worker, other = map(int, node.stdout.readline().split())
         assert set(descendants(node.pid)) == {worker, other}
         for _ in range(300):

@@ -19,5 +19,7 @@ def test_the_quick_tier_is_within_its_budget() -> None:
     names = [str(file.relative_to(CHECKOUT)) for file in tiers.files_of(tiers.QUICK, CHECKOUT)]
     took_s = Counter({name: recorded_s.get((tiers.QUICK, name), UNRECORDED_FILE_S) for name in names})
     total_s = took_s.total()
-    assert total_s <= BUDGET_S, ("mark tests `slow`, and run ./scripts/test --record-durations; an unrecorded file "
-                                 f"counts as {UNRECORDED_FILE_S} s, and the longest are {took_s.most_common(20)}")
+    assert total_s <= BUDGET_S, (
+        "mark tests `slow`, and run ./scripts/test --record-durations; an unrecorded file "
+        f"counts as {UNRECORDED_FILE_S} s, and the longest are {took_s.most_common(20)}"
+    )

@@ -27,14 +27,20 @@ def name_of(number):
 
 
 def make(folder, number=1):
-    files = {"BUILD": name_of(number), "bin/python": PYTHON, "lib/raftmft_unpack.py": (FILES / "unpack.py").read_text(),
-             "lib/raftmft.py": PROGRAM, "lib/large": "x" * 300_000}
+    files = {
+        "BUILD": name_of(number),
+        "bin/python": PYTHON,
+        "lib/raftmft_unpack.py": (FILES / "unpack.py").read_text(),
+        "lib/raftmft.py": PROGRAM,
+        "lib/large": "x" * 300_000,
+    }
     root = folder / f"source-{number}"
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
     (file := folder / f"raftmft {number}").write_bytes(
-        single_file.packed(root, [root / "bin/python", root / "lib/raftmft_unpack.py"]))
+        single_file.packed(root, [root / "bin/python", root / "lib/raftmft_unpack.py"])
+    )
     file.chmod(0o755)
     return file
 
@@ -72,8 +78,14 @@ def test_simultaneous_first_starts_all_succeed(tmp_path, builds):
     assert os.listdir(builds) == [name_of(1)]
 
 
-@pytest.mark.parametrize("damage", [lambda data: data[:-1], lambda data: data[:-50] + b"?" + data[-49:],
-                                    lambda data: data.replace(b"# Each build", b"# each build")])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda data: data[:-1],
+        lambda data: data[:-50] + b"?" + data[-49:],
+        lambda data: data.replace(b"# Each build", b"# each build"),
+    ],
+)
 def test_a_damaged_file_is_named_and_unpacks_nothing(tmp_path, builds, damage):
     file = make(tmp_path)
     file.write_bytes(damage(file.read_bytes()))
@@ -82,8 +94,15 @@ def test_a_damaged_file_is_named_and_unpacks_nothing(tmp_path, builds, damage):
 
 
 @needs_mounts
-@pytest.mark.parametrize(("options", "cause"), [("size=4k", "No space left"), ("size=100k", "No space left"),
-                                                ("noexec", "mounted with noexec"), ("ro", "Read-only file system")])
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ("size=4k", "No space left"),
+        ("size=100k", "No space left"),
+        ("noexec", "mounted with noexec"),
+        ("ro", "Read-only file system"),
+    ],
+)
 def test_an_unusable_directory_gets_a_one_line_error_and_stays_empty(tmp_path, builds, options, cause):
     builds.mkdir()
     script = 'mount -t tmpfs -o "$0" none "$1"; "$2"; code=$?; ls -A "$1"; exit $code'

@@ -32,8 +32,14 @@ class Day:
         self.files = {"/:archive/a": "a", "/:errors/bad": "bad", "/:quarantine/virus": "virus", "/:inbox/c": "c"}
         self.verifications = {"the log": ""}
         for name in ("a", "b", "marker"):
-            self.upload(name, f"/{name}", destinations=(("bank", name),), sequence="payments", is_archived=name == "a",
-                        announces=("a", "b") * (name == "marker"))
+            self.upload(
+                name,
+                f"/{name}",
+                destinations=(("bank", name),),
+                sequence="payments",
+                is_archived=name == "a",
+                announces=("a", "b") * (name == "marker"),
+            )
         for name in ("a", "b", "marker"):
             self.add(f"{name} arrives", Arrival, server="bank", path=name, digest=name)
         self.upload("bad", "/bad", delivery="failed", is_unprocessable=True)
@@ -64,15 +70,24 @@ class Day:
         row = {"user": request.user, "path": request.path, "size": 1, "digest": getattr(request, "digest", "")}
         self.audit[key] = row | {"kind": audit_kind, "index": len(self.audit), "session": 1, "outcome": "ok"}
         if transfer_kind:
-            self.transfers[key] = row | {"id": key, "kind": transfer_kind, "result": "ok", "reason": "", "detail": "",
-                                         "protocol": "sftp", "delivery": delivery, "account": request.user}
+            self.transfers[key] = row | {
+                "id": key,
+                "kind": transfer_kind,
+                "result": "ok",
+                "reason": "",
+                "detail": "",
+                "protocol": "sftp",
+                "delivery": delivery,
+                "account": request.user,
+            }
 
     def change(self, key, **fields):
         self.records[key] = replace(self.records[key], **fields)
 
     def violations(self):
-        evidence = Evidence(self.files, [], list(self.transfers.values()), list(self.audit.values()), self.receipts,
-                            self.verifications)
+        evidence = Evidence(
+            self.files, [], list(self.transfers.values()), list(self.audit.values()), self.receipts, self.verifications
+        )
         return judge(Ledger(records=self.records.values()), evidence)
 
 
@@ -80,40 +95,47 @@ def test_a_correct_history_has_no_violations():
     assert Day().violations() == []
 
 
-@pytest.mark.parametrize(("check", "text", "fault"), [
-    ("delivery", "has not reached bank", lambda day: day.records.pop("b arrives")),
-    ("delivery", "nobody sent", lambda day: day.change("b arrives", digest="damaged")),
-    ("delivery", "2 times", lambda day: day.add("again", Arrival, server="bank", path="a", digest="a")),
-    ("delivery", "arrived after", lambda day: day.change("a arrives", began=4.5)),
-    ("delivery", "that it announces", lambda day: day.change("b arrives", began=9)),
-    ("delivery", "no longer exists", lambda day: day.files.pop("/:errors/bad")),
-    ("delivery", "is reported as", lambda day: day.transfers["bad"].update(delivery="done")),
-    ("delivery", "not in the archive", lambda day: day.files.pop("/:archive/a")),
-    ("delivery", "is archived as", lambda day: day.files.update({"/:archive/a-1": "a"})),
-    ("delivery", "is missing from", lambda day: day.files.pop("/:inbox/c")),
-    ("delivery", "still returned", lambda day: day.change("read", digest="old")),
-    ("delivery", "lacks", lambda day: day.change("listing", names=("c",))),
-    ("confidentiality", "returned", lambda day: day.change("read", digest="a")),
-    ("confidentiality", "returned", lambda day: day.change("read", digest="virus")),
-    ("confidentiality", "showed a", lambda day: day.change("listing", names=("a",))),
-    ("confidentiality", "retailer received", lambda day: day.change("a arrives", server="retailer")),
-    ("confidentiality", "was published", lambda day: day.files.update({"/:inbox/virus": "virus"})),
-    ("confidentiality", "although", lambda day: day.add("revocation", Revocation, account="office", began=0)),
-    ("records", "0 audited uploads", lambda day: day.audit.pop("a")),
-    ("records", "2 audited uploads", lambda day: day.audit.update(again=day.audit["a"])),
-    ("records", "0 listed uploads", lambda day: day.transfers.pop("b")),
-    ("records", "1 listed uploads", lambda day: day.change("b", outcome=REFUSED)),
-    ("records", "1 failed uploads", lambda day: day.transfers.update(extra=day.transfers["b"] | {"result": "failed"})),
-    ("records", "0 audited opens", lambda day: day.audit.pop("read")),
-    ("records", "1 audited deletions", lambda day: day.records.pop("deletion")),
-    ("records", "lack ['new']", lambda day: day.transfers.pop("read")),
-    ("records", "include ['new']", lambda day: day.records.pop("read")),
-    ("records", "has not arrived", lambda day: day.records.pop("b arrives")),
-    ("records", "is attributed to", lambda day: day.transfers["a"].update(account="office")),
-    ("records", "the receipt", lambda day: day.receipts["a"].update(digest="b")),
-    ("records", "the receipt", lambda day: day.receipts.update(a={"error": "wrong signature"})),
-    ("records", "verifying the log", lambda day: day.verifications.update({"the log": "broken chain"})),
-])
+@pytest.mark.parametrize(
+    ("check", "text", "fault"),
+    [
+        ("delivery", "has not reached bank", lambda day: day.records.pop("b arrives")),
+        ("delivery", "nobody sent", lambda day: day.change("b arrives", digest="damaged")),
+        ("delivery", "2 times", lambda day: day.add("again", Arrival, server="bank", path="a", digest="a")),
+        ("delivery", "arrived after", lambda day: day.change("a arrives", began=4.5)),
+        ("delivery", "that it announces", lambda day: day.change("b arrives", began=9)),
+        ("delivery", "no longer exists", lambda day: day.files.pop("/:errors/bad")),
+        ("delivery", "is reported as", lambda day: day.transfers["bad"].update(delivery="done")),
+        ("delivery", "not in the archive", lambda day: day.files.pop("/:archive/a")),
+        ("delivery", "is archived as", lambda day: day.files.update({"/:archive/a-1": "a"})),
+        ("delivery", "is missing from", lambda day: day.files.pop("/:inbox/c")),
+        ("delivery", "still returned", lambda day: day.change("read", digest="old")),
+        ("delivery", "lacks", lambda day: day.change("listing", names=("c",))),
+        ("confidentiality", "returned", lambda day: day.change("read", digest="a")),
+        ("confidentiality", "returned", lambda day: day.change("read", digest="virus")),
+        ("confidentiality", "showed a", lambda day: day.change("listing", names=("a",))),
+        ("confidentiality", "retailer received", lambda day: day.change("a arrives", server="retailer")),
+        ("confidentiality", "was published", lambda day: day.files.update({"/:inbox/virus": "virus"})),
+        ("confidentiality", "although", lambda day: day.add("revocation", Revocation, account="office", began=0)),
+        ("records", "0 audited uploads", lambda day: day.audit.pop("a")),
+        ("records", "2 audited uploads", lambda day: day.audit.update(again=day.audit["a"])),
+        ("records", "0 listed uploads", lambda day: day.transfers.pop("b")),
+        ("records", "1 listed uploads", lambda day: day.change("b", outcome=REFUSED)),
+        (
+            "records",
+            "1 failed uploads",
+            lambda day: day.transfers.update(extra=day.transfers["b"] | {"result": "failed"}),
+        ),
+        ("records", "0 audited opens", lambda day: day.audit.pop("read")),
+        ("records", "1 audited deletions", lambda day: day.records.pop("deletion")),
+        ("records", "lack ['new']", lambda day: day.transfers.pop("read")),
+        ("records", "include ['new']", lambda day: day.records.pop("read")),
+        ("records", "has not arrived", lambda day: day.records.pop("b arrives")),
+        ("records", "is attributed to", lambda day: day.transfers["a"].update(account="office")),
+        ("records", "the receipt", lambda day: day.receipts["a"].update(digest="b")),
+        ("records", "the receipt", lambda day: day.receipts.update(a={"error": "wrong signature"})),
+        ("records", "verifying the log", lambda day: day.verifications.update({"the log": "broken chain"})),
+    ],
+)
 def test_a_fault_is_reported_by_its_check(check, text, fault):
     fault(day := Day())
     assert [one for one in day.violations() if one.startswith(check) and text in one]
@@ -130,8 +152,13 @@ def test_an_upload_with_an_unknown_outcome_may_or_may_not_be_stored():
 def test_a_file_may_be_overtaken_after_its_event_was_reported_as_failed():
     day = Day()
     day.change("a arrives", began=4.5)
-    day.audit["failure"] = {"kind": "action", "user": "rule:payments", "session": None, "outcome": "failed: no answer",
-                            "target": ActionStep(1, day.audit["a"]["index"], 1, 1, 1, "push").text}
+    day.audit["failure"] = {
+        "kind": "action",
+        "user": "rule:payments",
+        "session": None,
+        "outcome": "failed: no answer",
+        "target": ActionStep(1, day.audit["a"]["index"], 1, 1, 1, "push").text,
+    }
     assert day.violations() == []
 
 

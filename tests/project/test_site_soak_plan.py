@@ -13,11 +13,14 @@ def test_five_seeds_contain_every_event():
     assert {event for step in steps for event in (step.company_event, step.host_event) if event} == set(EVENTS)
 
 
-@pytest.mark.parametrize(("samples", "is_leak"), [
-    pytest.param([10, 12, 14, 16, 18, 20], True, id="steady-rise"),
-    pytest.param([90, 10, 14, 50, 18, 20], True, id="rise-below-peaks"),
-    pytest.param([10, 10, 10, 40, 40, 40], False, id="one-allocation"),
-    pytest.param([10, 20, 10, 40, 10, 60], False, id="only-peaks-rise"),
-])
+@pytest.mark.parametrize(
+    ("samples", "is_leak"),
+    [
+        pytest.param([10, 12, 14, 16, 18, 20], True, id="steady-rise"),
+        pytest.param([90, 10, 14, 50, 18, 20], True, id="rise-below-peaks"),
+        pytest.param([10, 10, 10, 40, 40, 40], False, id="one-allocation"),
+        pytest.param([10, 20, 10, 40, 10, 60], False, id="only-peaks-rise"),
+    ],
+)
 def test_only_a_minimum_that_rises_twice_is_a_leak(samples, is_leak):
     assert keeps_growing(samples, tolerance=2) == is_leak

@@ -18,8 +18,9 @@ def test_each_round_uses_new_seeds() -> None:
     assert [words[2] for words in islice(rounds(), 3)] == ["0", "20", "40"]
 
 
-@pytest.mark.parametrize(("module", "code", "told"), [
-    ("this", 0, "all well"), ("tests.missing", 1, "failed in round 1")])
+@pytest.mark.parametrize(
+    ("module", "code", "told"), [("this", 0, "all well"), ("tests.missing", 1, "failed in round 1")]
+)
 def test_a_round_that_fails_ends_the_soak(module, code, told, monkeypatch, capfd) -> None:
     monkeypatch.setitem(soak.KINDS, "sim", ("", lambda: iter([[module]])))
     monkeypatch.setattr("sys.argv", ["soak", "sim", "--minutes", "0"])
@@ -43,7 +44,7 @@ def test_containers_are_not_started_outside_a_lab(monkeypatch, tmp_path) -> None
 
 
 def test_the_comparison_names_every_acknowledged_file_that_is_missing_or_differs(tmp_path) -> None:
-    sftp = 'while read get name target; do [ $name = lost ] || printf $name > $target/$name; done'
+    sftp = "while read get name target; do [ $name = lost ] || printf $name > $target/$name; done"
     clients = Clients(tmp_path, lambda: [("127.0.0.1", 22)], prefix=["sh", "-c", sftp])
     clients.acknowledged["same"] = sha256(b"same").hexdigest()
     assert clients.compare() == 1

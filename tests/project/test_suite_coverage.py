@@ -16,8 +16,9 @@ from tests.support import tiers
 pytestmark = pytest.mark.slow
 
 CHECKOUT = Path(__file__).parents[2]
-PROMISES = re.findall(r"^### (\d+)\. .*?\*Tests:\*(.*?)(?=^##)",
-                      (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE)
+PROMISES = re.findall(
+    r"^### (\d+)\. .*?\*Tests:\*(.*?)(?=^##)", (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE
+)
 COLLECTOR = """
 import json, pathlib, sys, pytest
 
@@ -40,8 +41,13 @@ sys.exit(pytest.main(["--collect-only", "-qq", *sys.argv[2:]], [Collector()]))
 def collected(directory: Path, *options: str) -> dict[str, list[int]]:
     """Maps the tests that pytest would run to the promises that they show."""
     env = {name: value for name, value in os.environ.items() if not name.startswith((tiers.SOAK_VARIABLE, "PYTEST_"))}
-    done = subprocess.run([sys.executable, "-c", COLLECTOR, directory / "tests.json", *options], cwd=CHECKOUT, env=env,
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-c", COLLECTOR, directory / "tests.json", *options],
+        cwd=CHECKOUT,
+        env=env,
+        capture_output=True,
+        text=True,
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads((directory / "tests.json").read_text())
 

@@ -52,8 +52,9 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     assert program == "/opt/raftmft/bin/raftmft"
     unit = tmp_path / UNIT.name
     unit.write_text(text.replace(program, "/bin/true"))
-    done = subprocess.run(["systemd-analyze", "verify", "--man=no", "--recursive-errors=one", str(unit)],
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", "--recursive-errors=one", str(unit)], capture_output=True, text=True
+    )
     assert done.returncode == 0 and UNIT.name not in done.stderr, done.stderr
 
 
@@ -82,8 +83,13 @@ def single_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[s
     monkeypatch.setattr(sys, "prefix", str(home))
     monkeypatch.setattr(sys, "executable", str(home / "bin/python"))
     user = pwd.getpwuid(os.geteuid()).pw_name  # only root can give a directory to another user
-    for name, value in {"UNITS": tmp_path / "units", "HIDDEN": (), "USER": user, "_check_root": lambda: None,
-                        "_run": lambda *words: ran.append(words)}.items():
+    for name, value in {
+        "UNITS": tmp_path / "units",
+        "HIDDEN": (),
+        "USER": user,
+        "_check_root": lambda: None,
+        "_run": lambda *words: ran.append(words),
+    }.items():
         monkeypatch.setattr(systemd, name, value)
     return ran
 
@@ -107,8 +113,9 @@ def test_all_units_run_the_build_that_installed_them_last(tmp_path: Path, single
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to own the directory")
 @pytest.mark.parametrize(("content", "is_handed_over"), [("seed.json", True), ("lost+found", True), ("other", False)])
-def test_only_an_empty_or_a_members_directory_changes_its_owner(tmp_path: Path, single_file, content: str,
-                                                                is_handed_over: bool) -> None:
+def test_only_an_empty_or_a_members_directory_changes_its_owner(
+    tmp_path: Path, single_file, content: str, is_handed_over: bool
+) -> None:
     (data := tmp_path / "data").mkdir()
     (data / content).touch()
     install(data)
@@ -143,7 +150,8 @@ def gateway_unit(single_file: list, tmp_path: Path) -> Path:
     (unit := tmp_path / "units" / systemd.GATEWAY).write_text(
         f'[Service]\nExecStart=/opt/raftmft/bin/raftmft gateway run "--data-dir={tmp_path}/100%% \\"$$data\\"" '
         '--sftp-port=22 --ftp-port=21 "--ftp-advertise=203.0.113.7, 10.0.0.0/8=auto" --drain-timeout=100 '
-        "--log-format=json\n")
+        "--log-format=json\n"
+    )
     return unit
 
 
@@ -156,8 +164,11 @@ def test_a_new_token_keeps_all_settings_of_a_gateway(gateway_unit: Path, tmp_pat
 
 def test_only_the_named_settings_of_a_gateway_change(gateway_unit: Path) -> None:
     assert install_gateway("--sftp-port", "2222", "--reset", "ftp-advertise", "--listen", "[::]").splitlines()[:4] == [
-        "Changed --listen from 0.0.0.0 to ::.", "Changed --sftp-port from 22 to 2222.",
-        "Changed --ftp-advertise from 203.0.113.7, 10.0.0.0/8=auto to (none).", "All other settings are kept."]
+        "Changed --listen from 0.0.0.0 to ::.",
+        "Changed --sftp-port from 22 to 2222.",
+        "Changed --ftp-advertise from 203.0.113.7, 10.0.0.0/8=auto to (none).",
+        "All other settings are kept.",
+    ]
     assert ' "--listen=::" --ftp-port=21 --drain-timeout=100 --log-format=json\n' in gateway_unit.read_text()
     changes = json.loads(install_gateway("--reset", "all", "--listen", "::", "-o", "json"))["changes"]
     assert [change["option"] for change in changes] == ["--ftp-port", "--drain-timeout", "--log-format"]
@@ -182,8 +193,9 @@ def test_a_unit_that_cannot_be_read_is_replaced_only_on_request(gateway_unit: Pa
 
 
 def test_manual_changes_of_a_unit_are_kept_or_reported(gateway_unit: Path) -> None:
-    gateway_unit.write_text(f"{gateway_unit.read_text().strip()} \\\n# for links\n  --https-port 443\n"
-                            "Nice = 5\nUser=dmz\nType=notify\n")
+    gateway_unit.write_text(
+        f"{gateway_unit.read_text().strip()} \\\n# for links\n  --https-port 443\nNice = 5\nUser=dmz\nType=notify\n"
+    )
     (drop_ins := gateway_unit.with_suffix(".service.d")).mkdir()
     (drop_ins / "override.conf").write_text("[Service]\nExecStart=\nExecStart=/usr/bin/raftmft gateway run\n")
     printed = install_gateway()
@@ -202,33 +214,48 @@ def test_the_service_can_read_a_token_that_root_has_stored(tmp_path: Path) -> No
 
 @pytest.mark.parametrize(("variable", "expected"), [(None, "first"), ("default", "first"), ("other", "other")])
 def test_the_node_keeps_its_data_directory_unless_another_is_chosen(
-        single_file: list, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, expected: str) -> None:
+    single_file: list, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, expected: str
+) -> None:
     monkeypatch.setattr(systemd, "DATA_DIR", tmp_path / "default")
     install(tmp_path / "first")
-    done = CliRunner().invoke(main.cli, ["systemd", "install", "--print"],
-                              env={"RAFTMFT_DATA_DIR": variable and str(tmp_path / variable)})
+    done = CliRunner().invoke(
+        main.cli, ["systemd", "install", "--print"], env={"RAFTMFT_DATA_DIR": variable and str(tmp_path / variable)}
+    )
     assert f" node --data-dir {tmp_path / expected}\n" in done.output
 
 
 def test_the_packages_default_does_not_replace_an_unknown_data_directory(single_file: list, tmp_path: Path) -> None:
     (tmp_path / "units" / systemd.SERVICE).write_text("[Service]\nExecStart=/usr/bin/raftmft node --data-dir /srv/%H\n")
     with pytest.raises(ConfigError, match="give --data-dir"):
-        CliRunner().invoke(main.cli, ["systemd", "install", "--print"], catch_exceptions=False,
-                           env={"RAFTMFT_DATA_DIR": str(systemd.DATA_DIR)})
+        CliRunner().invoke(
+            main.cli,
+            ["systemd", "install", "--print"],
+            catch_exceptions=False,
+            env={"RAFTMFT_DATA_DIR": str(systemd.DATA_DIR)},
+        )
 
 
-@pytest.mark.parametrize(("program", "state", "is_affected"), [
-    ("/usr/lib/raftmft", "active", True), ("/usr/lib/raftmft", "activating", True),
-    ("/usr/lib/raftmft", "inactive", False), ("/opt/raftmft", "active", False)])
-def test_a_package_restarts_and_stops_only_its_own_gateway(tmp_path: Path, program: str, state: str,
-                                                           is_affected: bool) -> None:
+@pytest.mark.parametrize(
+    ("program", "state", "is_affected"),
+    [
+        ("/usr/lib/raftmft", "active", True),
+        ("/usr/lib/raftmft", "activating", True),
+        ("/usr/lib/raftmft", "inactive", False),
+        ("/opt/raftmft", "active", False),
+    ],
+)
+def test_a_package_restarts_and_stops_only_its_own_gateway(
+    tmp_path: Path, program: str, state: str, is_affected: bool
+) -> None:
     functions = (UNIT.parent / "package/functions.sh").read_text()
     for directory in ("/etc/systemd/system", "/run/systemd/system", "/run", "/usr/sbin"):
         functions = functions.replace(directory, ".")
     (tmp_path / systemd.GATEWAY).write_text(f"ExecStart={program}/bin/raftmft gateway run\n")
-    script = (f'{functions}\nstop_unit() {{ echo stop "$1"; }}\n'
-              f'systemctl() {{ case "$*" in *is-active*) echo {state}; [ {state} = active ];; '
-              '*) echo "$@";; esac; }\n')
+    script = (
+        f'{functions}\nstop_unit() {{ echo stop "$1"; }}\n'
+        f'systemctl() {{ case "$*" in *is-active*) echo {state}; [ {state} = active ];; '
+        '*) echo "$@";; esac; }\n'
+    )
     calls = subprocess.check_output(["sh", "-ec", f"{script}start_stopped_units; stop_gateway"], cwd=tmp_path).decode()
     assert [f"{verb} {systemd.GATEWAY}" in calls for verb in ("restart", "stop")] == [is_affected] * 2
 

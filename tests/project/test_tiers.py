@@ -47,20 +47,33 @@ def run_pytest(checkout, files, *options, **variables):
         (checkout / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (checkout / "tests" / name).write_text(text)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTMFT_", "PYTEST_"))}
-    return subprocess.run([sys.executable, "-m", "pytest", "-p", "tests.conftest", "-rpf", *options], cwd=checkout,
-                          env={**env, **variables, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}, capture_output=True,
-                          text=True)
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", "tests.conftest", "-rpf", *options],
+        cwd=checkout,
+        env={**env, **variables, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+    )
 
 
-@pytest.mark.parametrize(("options", "variables", "passed", "failed", "line"), [
-    (["--quick"], {}, "fast late promise server", "", "skipped 1: lftp is missing ("),
-    (["--quick"], {"RAFTMFT_CI": "1"}, "fast late promise", "tool server", "because it needs /usr/sbin/sshd"),
-    (["--remaining"], {"RAFTMFT_CI": "1"}, "slow feature client", "", "3 passed"),
-    ([], {"RAFTMFT_CI": "1"}, "fast slow late promise feature client server", "tool",
-     "CI allows no skipped test: lftp is missing"),
-    ([], {"RAFTMFT_SOAK": "full"}, "fast slow soak late promise feature client server", "", "skipped 1: "),
-    ([], {"RAFTMFT_SOAK": "timing"}, "", "late", "writes resume: 4.000 s, but the limit is 3.0 s"),
-], ids=["quick", "quick-ci", "remaining", "ci", "full", "timing"])
+@pytest.mark.parametrize(
+    ("options", "variables", "passed", "failed", "line"),
+    [
+        (["--quick"], {}, "fast late promise server", "", "skipped 1: lftp is missing ("),
+        (["--quick"], {"RAFTMFT_CI": "1"}, "fast late promise", "tool server", "because it needs /usr/sbin/sshd"),
+        (["--remaining"], {"RAFTMFT_CI": "1"}, "slow feature client", "", "3 passed"),
+        (
+            [],
+            {"RAFTMFT_CI": "1"},
+            "fast slow late promise feature client server",
+            "tool",
+            "CI allows no skipped test: lftp is missing",
+        ),
+        ([], {"RAFTMFT_SOAK": "full"}, "fast slow soak late promise feature client server", "", "skipped 1: "),
+        ([], {"RAFTMFT_SOAK": "timing"}, "", "late", "writes resume: 4.000 s, but the limit is 3.0 s"),
+    ],
+    ids=["quick", "quick-ci", "remaining", "ci", "full", "timing"],
+)
 def test_each_tier_runs_the_expected_tests(tmp_path, options, variables, passed, failed, line) -> None:
     done = run_pytest(tmp_path, {"test_unit.py": UNIT, "e2e/test_cluster.py": END_TO_END}, *options, **variables)
     for outcome, names in (("PASSED", passed), ("FAILED", failed)):
@@ -69,17 +82,27 @@ def test_each_tier_runs_the_expected_tests(tmp_path, options, variables, passed,
 
 
 def test_the_quick_tier_does_not_import_slow_files(tmp_path) -> None:
-    files = {"test_fast.py": "def test_fast(): pass", "test_slow.py": "import missing\npytestmark = pytest.mark.slow",
-             "panel/conftest.py": "import missing", "panel/test_page.py": "import missing"}
+    files = {
+        "test_fast.py": "def test_fast(): pass",
+        "test_slow.py": "import missing\npytestmark = pytest.mark.slow",
+        "panel/conftest.py": "import missing",
+        "panel/test_page.py": "import missing",
+    }
     done = run_pytest(tmp_path, files, "--quick")
     assert done.returncode == 0, done.stdout
 
 
 def test_only_files_that_ran_completely_are_recorded(tmp_path) -> None:
-    files = {"test_unit.py": UNIT, "e2e/test_cluster.py": END_TO_END, "test_broken.py": "def test_a(): assert False",
-             "durations.json": json.dumps({"quick": {"tests/test_unit.py": 77, "tests/test_deleted.py": 1}})}
+    files = {
+        "test_unit.py": UNIT,
+        "e2e/test_cluster.py": END_TO_END,
+        "test_broken.py": "def test_a(): assert False",
+        "durations.json": json.dumps({"quick": {"tests/test_unit.py": 77, "tests/test_deleted.py": 1}}),
+    }
     assert "needs whole files" in run_pytest(tmp_path, files, "--record-durations", "-k", "promise").stderr
     run_pytest(tmp_path, files, "--record-durations")
-    assert durations.recorded(tmp_path) == {("quick", "tests/test_unit.py"): 77,
-                                            ("quick", "tests/e2e/test_cluster.py"): ANY,
-                                            ("remaining", "tests/e2e/test_cluster.py"): ANY}
+    assert durations.recorded(tmp_path) == {
+        ("quick", "tests/test_unit.py"): 77,
+        ("quick", "tests/e2e/test_cluster.py"): ANY,
+        ("remaining", "tests/e2e/test_cluster.py"): ANY,
+    }

@@ -10,7 +10,8 @@ from raftmft.protocols.login_queue import CPU_PER_STEP_S, LEAST_STEPS, Handshake
 
 @pytest.mark.parametrize(("transfers_s", "most"), [(0, LEAST_STEPS), (10.5 * CPU_PER_STEP_S, 10)])
 def test_transfers_run_between_batches_of_handshake_steps_and_the_oldest_connection_goes_first(
-        transfers_s: float, most: int):
+    transfers_s: float, most: int
+):
     async def transfer() -> None:
         steps = HandshakeSteps(asyncio.get_running_loop(), lambda: transfers_s * len(between))
         immediate = [steps.take(ticket, partial(done.append, ticket)) for ticket in reversed(range(100))]

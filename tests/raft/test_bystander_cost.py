@@ -63,7 +63,8 @@ def test_a_follower_defers_applying_a_short_session_until_the_next_tick(bench: B
 
 @pytest.mark.parametrize(("command", "messages"), [(c.EventAttempt(1, 1), 1), (c.SessionKill(1), 2)])
 def test_a_rule_command_waits_for_the_paced_round_but_a_session_kill_does_not(
-        bench: Bench, command: c.Command, messages: int) -> None:
+    bench: Bench, command: c.Command, messages: int
+) -> None:
     lead(bench)
     bench.replica.pacer.set_interval(0.05)
     received = [message for member, message in commit(bench, command) if member == "a"]
@@ -71,15 +72,17 @@ def test_a_rule_command_waits_for_the_paced_round_but_a_session_kill_does_not(
 
 
 @pytest.mark.parametrize(("latency_s", "rounds"), [(0.001, 1), (0.02, 16)])
-def test_pipelined_commands_wait_for_a_round_only_among_near_voters(bench: Bench, latency_s: float,
-                                                                    rounds: int) -> None:
+def test_pipelined_commands_wait_for_a_round_only_among_near_voters(
+    bench: Bench, latency_s: float, rounds: int
+) -> None:
     lead(bench, latency_s)
     assert "".join(with_entries(step(bench, c.Envelope(VISIT[1]))) for _ in range(16)) == "de" * rounds
 
 
 @pytest.mark.parametrize(("round_trip_s", "queued_s", "rounds"), [(0.01, 0.08, 1), (0.1, 0.001, MAX_ROUNDS)])
 def test_reads_overlap_under_network_latency_but_not_under_load(
-        round_trip_s: float, queued_s: float, rounds: int) -> None:
+    round_trip_s: float, queued_s: float, rounds: int
+) -> None:
     window, chance, now = ReadWindow(), Random(1), 0.0
     for number in range(200):
         took_s = round_trip_s + chance.uniform(0, queued_s)
@@ -90,7 +93,8 @@ def test_reads_overlap_under_network_latency_but_not_under_load(
 
 @pytest.mark.parametrize(("files", "most_statements", "most_calls"), [(0, 19, 240), (8, 33, 980)])
 def test_applying_a_short_session_takes_a_bounded_number_of_statements_and_calls(
-        files: int, most_statements: int, most_calls: int) -> None:
+    files: int, most_statements: int, most_calls: int
+) -> None:
     world, visits = Ruled(":memory:"), 20
     if not files:
         world.rule(on=["upload"])  # which must not make a poll more expensive

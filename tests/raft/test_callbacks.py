@@ -51,8 +51,9 @@ async def test_the_proposals_of_a_batch_share_the_round_that_flush_runs(cluster:
     assert all(isinstance(result, Outcome) and result.ok for result in results)
 
 
-async def test_a_callback_may_call_the_driver_and_may_fail(cluster: LiveCluster,
-                                                           caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_callback_may_call_the_driver_and_may_fail(
+    cluster: LiveCluster, caplog: pytest.LogCaptureFixture
+) -> None:
     driver, results = await leading(cluster), list[object]()
 
     def again(_: object) -> None:

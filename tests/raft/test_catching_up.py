@@ -14,8 +14,11 @@ from tests.support.raft.single_replica import ROUTINE, Bench
 LAST, STEPS = 2001, 64
 
 
-@pytest.mark.parametrize(("step_s", "expected"), [(0.0, range(1, 6)), (1.0, range(STEPS // 5, STEPS))],
-                         ids=["short steps wait for few batches", "long steps do not starve applying"])
+@pytest.mark.parametrize(
+    ("step_s", "expected"),
+    [(0.0, range(1, 6)), (1.0, range(STEPS // 5, STEPS))],
+    ids=["short steps wait for few batches", "long steps do not starve applying"],
+)
 async def test_applying_a_backlog_does_not_starve_the_event_loop(step_s: float, expected: range) -> None:
     def take_time(_: object) -> None:
         bench.now += replica.APPLY_SLICE_S

@@ -79,7 +79,8 @@ def numbers(host: Host) -> list[int]:
 
 @with_files
 async def test_an_outdated_program_stops_at_a_newer_snapshot_and_keeps_its_files(
-        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
@@ -131,9 +132,11 @@ async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: Liv
 
 
 @pytest.mark.parametrize(
-    ("state_mib", "disk_mib", "due_mib"), [(1, 1 << 20, 64), (200, 1 << 20, 192), (200, 3200, 100)])
+    ("state_mib", "disk_mib", "due_mib"), [(1, 1 << 20, 64), (200, 1 << 20, 192), (200, 3200, 100)]
+)
 def test_compaction_is_due_when_the_log_is_about_as_large_as_the_state(
-        state_mib: int, disk_mib: int, due_mib: int) -> None:
+    state_mib: int, disk_mib: int, due_mib: int
+) -> None:
     log = Mock(base_index=0, bytes_written=0)
     schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, copied_bytes=state_mib << 20)])
     schedule.fit(disk_mib << 20)
@@ -144,7 +147,8 @@ def test_compaction_is_due_when_the_log_is_about_as_large_as_the_state(
 
 
 async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_go_on(
-        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(compaction, "SNAPSHOT_ENTRIES", 1 << 60)
     monkeypatch.setattr(compaction, "SNAPSHOT_BYTES", 10_000)
     monkeypatch.setattr(compaction, "KEEP_BYTES", 20_000)
@@ -160,8 +164,11 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
                     nursery.start_soon(propose, leader, Envelope(NoOp(bytes(300)), CommandId("c", 1, at)))
             drivers = [host.driver for host in hosts if host.driver is not None]
             assert len(drivers) == 3
-            await until(lambda drivers=drivers, number=number: all(  # type: ignore[misc]
-                driver.status().applied_index > number + 19 and not driver.compaction.is_due() for driver in drivers))
+            await until(
+                lambda drivers=drivers, number=number: all(  # type: ignore[misc]
+                    driver.status().applied_index > number + 19 and not driver.compaction.is_due() for driver in drivers
+                )
+            )
             for host, driver in zip(hosts, drivers, strict=True):
                 # What is kept anyway, or what follows the older of two snapshots; and what came since it was dropped.
                 limit = max(20_000, 10_000 + round_bytes) + 10_000 + 2 * round_bytes
@@ -175,7 +182,8 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
 
 @with_files
 async def test_a_snapshot_in_progress_does_not_delay_shutdown(
-        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     calls, go_on = [], threading.Event()
 
     def slow(deflate: Deflater, block: bytes) -> bytes:
@@ -288,7 +296,8 @@ async def left_behind(cluster: LiveCluster) -> tuple[Host, Host, int]:
 
 
 async def test_a_stream_resumes_after_damage_on_either_side(
-        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(streaming, "PART_BLOCKS", 1)
     monkeypatch.setattr(streaming, "SUMS_PER_PART", 2)
     monkeypatch.setattr("raftmft.raft.snapshot_fetch.PARTS_AHEAD", 1)
@@ -310,10 +319,13 @@ async def test_a_stream_resumes_after_damage_on_either_side(
     await cluster.stop()
 
 
-@pytest.mark.parametrize(("step", "is_installed"), [("raftmft.raft.state_file.StateFile.stop_listing", False),
-                                                    ("raftmft.raft.checkpoint.Checkpoint.replace", True)])
+@pytest.mark.parametrize(
+    ("step", "is_installed"),
+    [("raftmft.raft.state_file.StateFile.stop_listing", False), ("raftmft.raft.checkpoint.Checkpoint.replace", True)],
+)
 async def test_an_interrupted_installation_leaves_the_state_that_the_journal_continues(
-        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch, step: str, is_installed: bool) -> None:
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch, step: str, is_installed: bool
+) -> None:
     _, away, end = await left_behind(cluster)
     with monkeypatch.context() as failing:
         failing.setattr(step, Mock(side_effect=OSError(errno.EIO, "failed")))
@@ -327,7 +339,8 @@ async def test_an_interrupted_installation_leaves_the_state_that_the_journal_con
 
 
 async def test_the_log_is_kept_while_the_disk_has_no_space_for_a_checkpoint(
-        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster = LiveCluster(nursery, tmp_path, 1, "streams")
     cluster.snapshot_timings["again_s"] = 0.02
     await cluster.start()
@@ -345,7 +358,8 @@ async def test_the_log_is_kept_while_the_disk_has_no_space_for_a_checkpoint(
 
 
 async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
-        nursery: trio.Nursery, tmp_path: Path) -> None:
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     cluster = LiveCluster(nursery, tmp_path, 1, "streams")
     await cluster.start()
     host = await cluster.leader()
@@ -362,7 +376,8 @@ async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
 
 
 async def test_a_long_read_delays_only_the_checkpoint_and_is_then_no_longer_throttled(
-        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(cpu_throttle, "time", clock := Mock(monotonic=lambda: 0, thread_time=lambda: 0))
     cluster, throttle = LiveCluster(nursery, tmp_path, 1, "streams"), cpu_throttle.CpuThrottle()
     await cluster.start()

@@ -48,9 +48,19 @@ def test_a_configuration_round_trips(voters: set[str], learners: set[str]) -> No
     assert decode(made.encode()) == made
 
 
-@pytest.mark.parametrize("body", [b"", b"\xc0", b"\x93\x01\x90\x90", b"\x93\x01\x92\xa1b\xa1a\x90",
-                                  b"\x93\x02\x91\xa1a\x90", b"\x93\x01\x91\xa1a\x91\xa1a", b"\x93\x01\x91\x01\x90",
-                                  b"\x93\x01\xa1a\x90"])
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"\xc0",
+        b"\x93\x01\x90\x90",
+        b"\x93\x01\x92\xa1b\xa1a\x90",
+        b"\x93\x02\x91\xa1a\x90",
+        b"\x93\x01\x91\xa1a\x91\xa1a",
+        b"\x93\x01\x91\x01\x90",
+        b"\x93\x01\xa1a\x90",
+    ],
+)
 def test_a_malformed_configuration_is_refused_before_it_reaches_the_log(body: bytes, three: Bench) -> None:
     with pytest.raises(FrameError):
         decode(KIND + body)
@@ -60,7 +70,8 @@ def test_a_malformed_configuration_is_refused_before_it_reaches_the_log(body: by
 
 @given(IDS.filter(bool), IDS, IDS, IDS)
 def test_reconfiguration_changes_at_most_one_voter_per_step_and_terminates(
-        voters: set[str], learners: set[str], listed: set[str], ready: set[str]) -> None:
+    voters: set[str], learners: set[str], listed: set[str], ready: set[str]
+) -> None:
     present = Configuration(tuple(sorted(voters)), tuple(sorted(learners - voters)))
     leader = min(voters)
     for _ in range(40):
@@ -174,6 +185,7 @@ def test_a_leader_does_not_remove_itself_from_the_configuration(three: Bench) ->
 
 def test_a_member_is_sent_its_demotion_only_after_a_majority_has_it(three: Bench) -> None:
     """Otherwise it could have the longest log when the leader fails, refuse every vote, and not stand itself."""
+
     def receivers() -> set[str]:
         return {to for _ in range(20) for to, message in three.tick() if isinstance(message, AppendEntries)}
 

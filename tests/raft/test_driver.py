@@ -233,8 +233,13 @@ async def test_a_barrier_outlives_the_leader_it_began_with(cluster: LiveCluster,
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(driver.barrier, timeout_s=8, timed=timed))
         reads = driver._replica.reads
-        await until(lambda: bool(driver._replica.table._forwarded) if timed
-                    else bool(reads._open) and reads._last_sent == reads._last_asked)
+        await until(
+            lambda: (
+                bool(driver._replica.table._forwarded)
+                if timed
+                else bool(reads._open) and reads._last_sent == reads._last_asked
+            )
+        )
         cluster.drop = lambda source, target, body: False
         await leader.stop()
 
@@ -251,14 +256,18 @@ async def test_a_cancelled_caller_leaves_nothing_behind(cluster: LiveCluster) ->
             await driver.barrier(timeout_s=5, timed=timed)
     cluster.cut = set()
     # A round that was on its way is over once a majority answers again.
-    await until(lambda: len(driver._replica.table) == 0 and not driver._barriers and not driver._timed_barriers
-                and not driver._replica.reads._open)
+    await until(
+        lambda: (
+            len(driver._replica.table) == 0
+            and not driver._barriers
+            and not driver._timed_barriers
+            and not driver._replica.reads._open
+        )
+    )
     assert not driver._replica.table.any_placed()
 
 
-async def test_a_failed_fsync_stops_the_node_and_nothing_is_acknowledged(
-    tmp_path: Path, nursery: trio.Nursery
-) -> None:
+async def test_a_failed_fsync_stops_the_node_and_nothing_is_acknowledged(tmp_path: Path, nursery: trio.Nursery) -> None:
     cluster = LiveCluster(nursery, tmp_path)
     disks = {name: SimDisk() for name in cluster.names}
     with trio.fail_after(15):

@@ -48,10 +48,13 @@ def test_a_member_without_a_leader_sends_pre_votes_and_keeps_its_term(bench: Ben
     assert bench.replica.journal.getVotedForNodeId() is None
 
 
-@pytest.mark.parametrize(("rival", "rival_last_index", "after_s", "state"), [
-    ("a", 1, 0.0, FOLLOWER), ("c", 1, 0.0, CANDIDATE), ("c", 2, 0.0, FOLLOWER), ("a", 1, 0.1, CANDIDATE)])
+@pytest.mark.parametrize(
+    ("rival", "rival_last_index", "after_s", "state"),
+    [("a", 1, 0.0, FOLLOWER), ("c", 1, 0.0, CANDIDATE), ("c", 2, 0.0, FOLLOWER), ("a", 1, 0.1, CANDIDATE)],
+)
 def test_the_longer_log_or_the_lower_id_wins_simultaneous_pre_votes(
-        bench: Bench, rival: str, rival_last_index: int, after_s: float, state: int) -> None:
+    bench: Bench, rival: str, rival_last_index: int, after_s: float, state: int
+) -> None:
     question = bench.ask()
     bench.tick(after_s)
     assert bench.tell(rival, PreVote(0, 9, rival_last_index, 0)) == [(rival, PreVoteReply(0, 9, True))]

@@ -66,6 +66,7 @@ def test_late_and_repeated_appends_change_nothing(bench: Bench, stock: dict[str,
 
 def test_a_recent_acknowledgement_is_repeated_only_on_a_new_link_or_in_a_new_term(bench: Bench) -> None:
     """A follower need not answer the mere news of a commit: that is a message and a round there for each commit."""
+
     def news(term: int) -> AppendEntries:
         return AppendEntries(term, 8, 11, 1, [])
 
@@ -94,7 +95,9 @@ def test_followers_are_notified_of_a_commit_immediately(bench: Bench) -> None:
     told = bench.tick()
     assert bench.engine.commit_index() == last
     assert [(member, type(m), m.commit_index) for member, m in told] == [
-        ("a", AppendEntries, last), ("c", AppendEntries, last)]
+        ("a", AppendEntries, last),
+        ("c", AppendEntries, last),
+    ]
 
 
 def test_an_acknowledgment_commits_without_a_round(bench: Bench) -> None:
@@ -105,7 +108,8 @@ def test_an_acknowledgment_commits_without_a_round(bench: Bench) -> None:
     said = encode(AppendReply(term, True, last - 1, last + 1))
     assert not bench.replica.receive("a", said) and bench.engine.commit_index() == last
     assert [(out.member, decode(out.body)) for out in bench.replica.hurry()] == [
-        (member, AppendEntries(term, last, last, term, [])) for member in "ac"]
+        (member, AppendEntries(term, last, last, term, [])) for member in "ac"
+    ]
     assert not bench.replica.receive("c", encode(AppendReply(term, False, last, 2)))
     assert [out.member for out in bench.replica.hurry()] == ["c"], "entries are to be sent again"
     assert not bench.replica.receive("c", said) and not bench.replica.receive("a", said)
@@ -279,10 +283,18 @@ def test_acknowledgements_count_in_their_own_term_and_within_the_log(bench: Benc
 def test_a_higher_term_in_any_message_deposes_a_leader(bench: Bench, kind: int) -> None:
     bench.lead()
     term = bench.engine.term() + 3
-    message: Message = (AppendEntries(term, 1, 1, 0, []), AppendReply(term, False, 1, 1), RequestVote(term, 1, 0, True),
-                        Vote(term), Forward(term, 1, [(1, b"x")]), ForwardReply(term, [(1, 2)]),
-                        ReadIndexRequest(term, 1), ReadIndexReply(term, 1, 1), Confirm(term, 1),
-                        Confirmed(term, 1))[kind]
+    message: Message = (
+        AppendEntries(term, 1, 1, 0, []),
+        AppendReply(term, False, 1, 1),
+        RequestVote(term, 1, 0, True),
+        Vote(term),
+        Forward(term, 1, [(1, b"x")]),
+        ForwardReply(term, [(1, 2)]),
+        ReadIndexRequest(term, 1),
+        ReadIndexReply(term, 1, 1),
+        Confirm(term, 1),
+        Confirmed(term, 1),
+    )[kind]
     bench.tell("c", message)
     assert bench.engine.state() == FOLLOWER and bench.engine.term() == term
     assert Journal("j", disk=bench.disk).getCurrentTerm() == term
@@ -498,8 +510,13 @@ def test_a_lost_journal_is_refused() -> None:
 
 def test_pysyncobj_is_pinned_and_patched(monkeypatch: pytest.MonkeyPatch, stock: dict[str, bool]) -> None:
     assert all(stock.values()), f"fixed upstream? {[name for name, there in stock.items() if not there]}"
-    for call in (pysyncobj.pickle.loads, pysyncobj.syncobj.pickle.loads, pysyncobj.tcp_connection.pickle.loads,
-                 pysyncobj.journal.loads, pysyncobj.pickle.load):
+    for call in (
+        pysyncobj.pickle.loads,
+        pysyncobj.syncobj.pickle.loads,
+        pysyncobj.tcp_connection.pickle.loads,
+        pysyncobj.journal.loads,
+        pysyncobj.pickle.load,
+    ):
         with pytest.raises(AssertionError, match="never"):
             call(b"")
     monkeypatch.setattr(patches, "VERSION", "0.3.18")

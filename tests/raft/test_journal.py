@@ -218,8 +218,13 @@ def test_an_unwritable_directory_is_an_error(tmp_path: Path) -> None:
 
 
 @settings(max_examples=scaled(60, 150), deadline=None)
-@given(st.lists(st.tuples(st.sampled_from(["add", "add", "cut", "term", "save", "save", "power"]), st.integers(0, 9)),
-                max_size=40), st.integers(0, 1 << 30))
+@given(
+    st.lists(
+        st.tuples(st.sampled_from(["add", "add", "cut", "term", "save", "save", "power"]), st.integers(0, 9)),
+        max_size=40,
+    ),
+    st.integers(0, 1 << 30),
+)
 def test_synced_entries_survive_any_power_cut(steps: list[tuple[str, int]], seed: int) -> None:
     """A model: after a power cut the log is a whole number of saves, and no fewer than were settled."""
     rng, disk = Random(seed), SimDisk()
@@ -282,7 +287,8 @@ def grown(path: Path, count: int = 60) -> Journal:
 
 
 def test_old_entries_are_readable_while_a_later_batch_is_being_written(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A leader sends a lagging follower what stands before a batch that the disk does not have yet (seed 225)."""
     monkeypatch.setattr(journal_module, "MEMORY_BYTES", 1500)
     journal = grown(tmp_path / "j")
@@ -420,7 +426,8 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
     def check(found: Journal, wanted: dict[int, tuple[bytes, int, int]]) -> None:
         assert found.last_index == max(wanted, default=found.base_index)
         assert {entry[1]: entry for entry in all_entries(found)} == {
-            index: entry for index, entry in wanted.items() if index > found.base_index}
+            index: entry for index, entry in wanted.items() if index > found.base_index
+        }
 
     journal.add(b"", 1, 1)
     model[1] = (b"", 1, 1)
@@ -453,8 +460,12 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
                 tear(disk, batch, rng.random())
             disk.lose_power(rng)
             journal = Journal("j", disk=disk)
-            model = dict(saved) if journal.last_index == max(saved, default=journal.base_index) and (
-                all(entry == saved.get(entry[1]) for entry in all_entries(journal))) else model
+            model = (
+                dict(saved)
+                if journal.last_index == max(saved, default=journal.base_index)
+                and (all(entry == saved.get(entry[1]) for entry in all_entries(journal)))
+                else model
+            )
             saved = dict(model)
         check(journal, model)
 

@@ -56,7 +56,8 @@ async def test_a_barrier_waits_until_the_local_log_is_applied(cluster: LiveClust
     def hides_commit(source: str, target: str, body: bytes) -> bool:
         message = decode(body)
         return target == follower.name and (
-            isinstance(message, ReadIndexReply) or isinstance(message, AppendEntries) and message.commit_index >= index)
+            isinstance(message, ReadIndexReply) or isinstance(message, AppendEntries) and message.commit_index >= index
+        )
 
     cluster.drop = hides_commit
     assert (await leader.driver.propose(Envelope(NoOp(b"a"), CommandId("test", 1, 1)), timeout_s=1)).index == index

@@ -30,6 +30,7 @@ Start = Callable[..., Cluster]
 def start() -> Iterator[Start]:
     """Starts a cluster, and waits until all members hold a lease."""
     with ExitStack() as stack:
+
         def start(size: int = 3, seed: int = 1) -> Cluster:
             cluster = Cluster(seed, size, loss=0.0, repeat=0.0, is_leased=True)
             cluster.late = 0.0

@@ -55,10 +55,10 @@ GOOD: list[Message] = [
     ForwardReply(4, [(1, 10), (5, 0)]),
 ]
 BAD: list[list[Any]] = [
-    [1, 1, 3, 4, 0, 0, [], []],                                # before the first entry
-    [1, 1, 3, 4, 1, 4, [], []],                                # prev_term over the leader's
-    [1, 1, 3, 4, 1, 1, [[0, 1]], [b"x"]],                      # terms fall
-    [1, 1, 3, 4, 1, 0, [[4, 1]], [b"x"]],                      # an entry of a later term than its leader
+    [1, 1, 3, 4, 0, 0, [], []],  # before the first entry
+    [1, 1, 3, 4, 1, 4, [], []],  # prev_term over the leader's
+    [1, 1, 3, 4, 1, 1, [[0, 1]], [b"x"]],  # terms fall
+    [1, 1, 3, 4, 1, 0, [[4, 1]], [b"x"]],  # an entry of a later term than its leader
     [1, 1, 3, 4, 1, 0, [[1, 2]], [b"x"]],
     [1, 1, 3, 4, 1, 0, [[1, 1]], [b"x", b"y"]],
     [1, 1, 3, 4, 1, 0, [[1, 1 << 50]], [b"x"]],
@@ -77,7 +77,7 @@ BAD: list[list[Any]] = [
     [1, 3, 4, 9, 4, False],
     [1, 3, 4, 9, 3],
     [1, 3, 4, 9, 3, 1],
-    [1, 9, 4, 7, 9, 5],                                        # a log newer than its member's term
+    [1, 9, 4, 7, 9, 5],  # a log newer than its member's term
     [1, 9, 4, 7, 0, 4],
     [1, 9, 4, -1, 9, 4],
     [1, 9, 4, 7, 9],
@@ -90,8 +90,10 @@ BAD: list[list[Any]] = [
     [1, 5, 4, 1, [[1, b"x"], [1, b"y"]]],
     [1, 5, 4, 1, [[1, bytes(MAX_PAYLOAD_BYTES + 1)]]],
     [1, 6, 4, [[1]]],
-    *([1, 1, 3, 4, 5, 2, [[3, 1]], [b"\x02" + msgpack.packb([1, ids, []])]]
-      for ids in (["a", 1], [["a"]], [None, "b"])),
+    *(
+        [1, 1, 3, 4, 5, 2, [[3, 1]], [b"\x02" + msgpack.packb([1, ids, []])]]
+        for ids in (["a", 1], [["a"]], [None, "b"])
+    ),
     [1, 8, 4],
     [1, "append_entries", 4],
     [2, 4, 4],
@@ -163,8 +165,9 @@ def test_a_pickle_bomb_does_nothing(tmp_path: Any) -> None:
     replica = Replica("a", ["a", "b", "c"], Journal("j", disk=SimDisk()), MemoryMachine(), rng=Random(1))
     replica.receive("b", bomb)
     replica.receive("b", encode(AppendEntries(1, 2, 1, 0, [(b"\x02" + bomb, 2, 1)])))  # where stock has membership
-    replica.receive("b", encode(AppendEntries(1, 2, 1, 0, [(b"\x00" + bomb, 2, 1), (b"\x04" + bomb, 3, 1),
-                                                           (b"\x03" + bomb, 4, 1)])))
+    replica.receive(
+        "b", encode(AppendEntries(1, 2, 1, 0, [(b"\x00" + bomb, 2, 1), (b"\x04" + bomb, 3, 1), (b"\x03" + bomb, 4, 1)]))
+    )
     work = replica.collect()
     assert work.batch is not None
     replica.persist(work.batch)

@@ -78,11 +78,18 @@ def test_nothing_is_held_back_indefinitely(paced: Bench, end: str) -> None:
     assert ForwardReply in kinds(sent + hurry(paced), "c")
 
 
-@pytest.mark.parametrize(("busy_share", "requests", "round_cost_s", "interval_s"), [
-    (1.0, MIN_ENTRIES, 0.001, MOST_COSTS * 0.001), (1.0, 100, 1.0, MAX_INTERVAL_S), (1.0, 1, 0.001, 0),
-    (0.5, 100, 0.001, 0)])
+@pytest.mark.parametrize(
+    ("busy_share", "requests", "round_cost_s", "interval_s"),
+    [
+        (1.0, MIN_ENTRIES, 0.001, MOST_COSTS * 0.001),
+        (1.0, 100, 1.0, MAX_INTERVAL_S),
+        (1.0, 1, 0.001, 0),
+        (0.5, 100, 0.001, 0),
+    ],
+)
 def test_only_a_saturated_leader_with_concurrent_requests_paces(
-        leader: Bench, busy_share: float, requests: int, round_cost_s: float, interval_s: float) -> None:
+    leader: Bench, busy_share: float, requests: int, round_cost_s: float, interval_s: float
+) -> None:
     pacer = leader.replica.pacer
     governor = Governor(pacer, lambda: busy_share * leader.now)
     for _ in range(10):
@@ -96,7 +103,8 @@ def test_only_a_saturated_leader_with_concurrent_requests_paces(
 
 
 async def test_drivers_serve_commands_and_reads_in_paced_rounds(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, routine_no_ops: None) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, routine_no_ops: None
+) -> None:
     monkeypatch.setattr(pacing, "SATURATED", 0.0)
     acknowledged, while_paced = [0], []
 

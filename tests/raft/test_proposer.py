@@ -48,7 +48,8 @@ async def test_retries_keep_the_id(autojump_clock: trio.testing.MockClock) -> No
 
 
 async def test_a_command_that_was_certainly_not_applied_times_out_as_no_quorum(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     driver = FakeDriver(lambda n: NotApplied("no leader"))
     started = trio.current_time()
     with pytest.raises(NoQuorum, match="no quorum"):
@@ -58,7 +59,8 @@ async def test_a_command_that_was_certainly_not_applied_times_out_as_no_quorum(
 
 
 async def test_a_command_that_may_have_been_applied_times_out_as_outcome_unknown(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     driver = FakeDriver(lambda n: OutcomeUnknown("?") if n == 1 else NotApplied("no leader"))
     with pytest.raises(OutcomeUnknown, match="outcome unknown"):
         await Proposer(driver, "m", 1).execute(NoOp(), timeout_s=2)
@@ -74,7 +76,8 @@ async def test_a_lost_attempt_is_repeated_well_before_the_deadline(autojump_cloc
 
 
 async def test_the_acknowledged_sequence_number_follows_the_oldest_open_command(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     gates = {seq: trio.Event() for seq in (1, 2, 3)}
 
     class Gated(CallbackDriver):
@@ -103,7 +106,8 @@ async def test_the_acknowledged_sequence_number_follows_the_oldest_open_command(
 
 
 async def test_a_cancelled_command_does_not_hold_back_the_acknowledged_sequence_number(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     it = Proposer(FakeDriver(lambda n: None), "m", 1)
     with trio.move_on_after(0.5):
         await it.execute(NoOp())
@@ -127,7 +131,8 @@ async def test_the_number_in_flight_is_bounded(
 
 
 async def test_a_freed_slot_goes_to_the_next_command_that_still_waits(
-        autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(proposer, "MAX_IN_FLIGHT", 1)
     driver = FakeDriver(lambda n: None if n == 1 else Outcome(n))
     it, results = Proposer(driver, "m", 1), []
@@ -143,7 +148,8 @@ async def test_a_freed_slot_goes_to_the_next_command_that_still_waits(
 
 
 async def test_a_command_that_is_withdrawn_during_a_pause_is_not_proposed_again(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     driver = FakeDriver(lambda n: NotApplied("no leader"))
     with trio.move_on_after(proposer.PAUSE_S / 2):
         await Proposer(driver, "m", 1).execute(NoOp())
@@ -161,7 +167,8 @@ async def test_a_command_whose_outcome_is_forgotten_is_unknown_not_refused() -> 
 
 
 async def test_an_epoch_that_ends_between_two_attempts_leaves_the_outcome_unknown(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     """The first attempt was applied and its answer lost; then the member was held for dead. Found by the simulation."""
     stale = Outcome(9, rejection=Rejection(Code.STALE_EPOCH, "the member's epoch is 8"))
     with pytest.raises(EpochOver, match="outcome unknown"):

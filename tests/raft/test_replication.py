@@ -77,7 +77,11 @@ def test_a_routine_entry_goes_to_the_quickest_majority_and_to_the_others_with_th
         pass
     last = leader.replica.journal.last_index
     assert [(member, len(m.entries), m.commit_index) for member, m in sent if isinstance(m, AppendEntries)] == [
-        ("a", 3, last), ("c", 3, last), ("d", 0, last), ("e", 0, last)]
+        ("a", 3, last),
+        ("c", 3, last),
+        ("d", 0, last),
+        ("e", 0, last),
+    ]
 
 
 def test_an_urgent_entry_and_its_commit_are_sent_to_all_followers(leader: Bench) -> None:
@@ -88,7 +92,10 @@ def test_an_urgent_entry_and_its_commit_are_sent_to_all_followers(leader: Bench)
 def test_a_follower_that_forwarded_an_entry_is_part_of_the_majority_and_learns_of_the_commit(leader: Bench) -> None:
     sent = forward(leader, "a")
     assert [(member, type(message)) for member, message in sent] == [
-        ("a", ForwardReply), ("a", AppendEntries), ("e", AppendEntries)]
+        ("a", ForwardReply),
+        ("a", AppendEntries),
+        ("e", AppendEntries),
+    ]
     assert notified(leader, "ae") == "a"
 
 

@@ -99,8 +99,9 @@ def test_another_version_is_refused_and_named(state: Path, folder: SnapshotFolde
         reopened(folder)
 
 
-def test_a_full_disk_leaves_nothing(state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch,
-                                    tmp_path: Path) -> None:
+def test_a_full_disk_leaves_nothing(
+    state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     def full(fd: int) -> None:
         raise OSError(28, "No space left on device")
 
@@ -129,7 +130,8 @@ def test_snapshot_creation_can_be_aborted_between_blocks(state: Path, folder: Sn
 
 
 def test_a_large_snapshot_is_synced_incrementally(
-        state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+    state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sizes, real = [0], os.fdatasync
 
     def sync(fd: int) -> None:
@@ -167,7 +169,8 @@ def test_the_compressor_process_exits_when_its_input_is_closed() -> None:
 
 
 def test_snapshot_creation_fails_if_the_compressor_process_dies(
-        state: Path, folder: SnapshotFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    state: Path, folder: SnapshotFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     class Dead(Deflater):
         def __enter__(self) -> Deflater:
             super().__enter__()
@@ -182,7 +185,8 @@ def test_snapshot_creation_fails_if_the_compressor_process_dies(
 
 
 def test_a_snapshot_that_reads_back_differently_is_discarded(
-        state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     real = os.fsync
 
     def lies(fd: int) -> None:
@@ -204,14 +208,19 @@ def test_a_block_that_decompresses_beyond_the_limit_is_refused(folder: SnapshotF
         folder.restore(made, str(tmp_path / "back"))
 
 
-@pytest.mark.parametrize("header", [
-    b"", b"\xc0", b"\x96\x01\x01\xa0\x01\xa0\xa0",
-    Snapshot(1, 1, b"", 5, ()).header(),
-    Snapshot(0, 1, b"", 5, ((5, bytes(32)),)).header(),
-    Snapshot(1, 1, b"", 1 << 40, ((5, bytes(32)),)).header(),
-    Snapshot(1, 1, b"", 5, ((1 << 21, bytes(32)),)).header(),
-    Snapshot(1, 1, b"", 5, ((5, bytes(31)),)).header(),
-])
+@pytest.mark.parametrize(
+    "header",
+    [
+        b"",
+        b"\xc0",
+        b"\x96\x01\x01\xa0\x01\xa0\xa0",
+        Snapshot(1, 1, b"", 5, ()).header(),
+        Snapshot(0, 1, b"", 5, ((5, bytes(32)),)).header(),
+        Snapshot(1, 1, b"", 1 << 40, ((5, bytes(32)),)).header(),
+        Snapshot(1, 1, b"", 5, ((1 << 21, bytes(32)),)).header(),
+        Snapshot(1, 1, b"", 5, ((5, bytes(31)),)).header(),
+    ],
+)
 def test_a_malformed_header_is_refused(header: bytes) -> None:
     with pytest.raises(FrameError):
         read_header(header)

@@ -74,8 +74,10 @@ class Member:
 
     def write(self, *rows):
         self.db.execute("BEGIN IMMEDIATE")
-        self.db.executemany("INSERT INTO t VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET value = ?2",
-                            [(row, self.rng.randbytes(3000)) for row in rows])
+        self.db.executemany(
+            "INSERT INTO t VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET value = ?2",
+            [(row, self.rng.randbytes(3000)) for row in rows],
+        )
         self.db.execute("UPDATE clock SET applied = applied + 1")
         self.db.commit()
 
@@ -227,8 +229,9 @@ def test_the_state_of_a_clean_stop_survives_damage_to_or_loss_of_one_file(tmp_pa
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-@pytest.mark.parametrize("name", [STATE, f"{STATE}-wal", COPY, *(f"raft/checkpoint/{name}" for name in (
-    "sums", "record", "changes"))])
+@pytest.mark.parametrize(
+    "name", [STATE, f"{STATE}-wal", COPY, *(f"raft/checkpoint/{name}" for name in ("sums", "record", "changes"))]
+)
 def test_any_one_file_is_repaired_at_the_start(member, name, is_lost):
     member.write(5, 200)
     member.save()
@@ -279,8 +282,9 @@ def test_damage_in_an_old_page_is_found_before_it_reaches_the_checkpoint(member,
 
 
 def put(member, row, version):
-    member.db.execute("INSERT INTO t VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET value = ?2",
-                      (row, b"row %05d " % version * 300))
+    member.db.execute(
+        "INSERT INTO t VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET value = ?2", (row, b"row %05d " % version * 300)
+    )
 
 
 @pytest.mark.parametrize("when", ["scrub", "rewrite", "save", "stop", "stop without a checkpoint"])
@@ -300,8 +304,11 @@ def test_damage_in_a_changed_page_is_found_before_it_reaches_the_checkpoint(memb
     if when == "rewrite":
         member.db.execute("PRAGMA shrink_memory")
         member.db.execute("UPDATE t SET value = value || 'more' WHERE id = ?", (row,))
-    steps = {"scrub": lambda: member.file.scrub([]), "stop": lambda: member.file.save_last(0),
-             "stop without a checkpoint": member.file.verify_all}
+    steps = {
+        "scrub": lambda: member.file.scrub([]),
+        "stop": lambda: member.file.save_last(0),
+        "stop without a checkpoint": member.file.verify_all,
+    }
     with pytest.raises(StateFailed, match="fails its checksum"):
         steps.get(when, member.save)()
     del member.saved[1:]
@@ -312,6 +319,7 @@ def test_damage_in_a_changed_page_is_found_before_it_reaches_the_checkpoint(memb
 def test_random_work_causes_no_alarm_and_random_damage_is_never_saved(member, seed):
     rng = Random(seed)
     with closing(database.open_reader(str(member.path))) as reader:
+
         def pin():
             reader.rollback()
             reader.execute("BEGIN")
@@ -320,17 +328,25 @@ def test_random_work_causes_no_alarm_and_random_damage_is_never_saved(member, se
         def overflow_the_cache():
             def change():
                 first, count = rng.randrange(170), rng.randrange(40)
-                return (f"REPLACE INTO t SELECT id + {first}, zeroblob({rng.randrange(5000)}) FROM t "
-                        f"WHERE id < {count};")
+                return f"REPLACE INTO t SELECT id + {first}, zeroblob({rng.randrange(5000)}) FROM t WHERE id < {count};"
 
-            member.db.executescript(f"PRAGMA cache_size=10; BEGIN; {change()} SAVEPOINT one; {change()} {change()} "
-                                    f"ROLLBACK TO one; {change()} COMMIT")
+            member.db.executescript(
+                f"PRAGMA cache_size=10; BEGIN; {change()} SAVEPOINT one; {change()} {change()} "
+                f"ROLLBACK TO one; {change()} COMMIT"
+            )
 
-        steps = [overflow_the_cache, pin, reader.rollback, member.file.verify_all, lambda: member.file.scrub([]),
-                 lambda: member.file.flush(0), lambda: member.file.drain(0),
-                 lambda: member.db.execute("PRAGMA wal_checkpoint").fetchall(),
-                 lambda: member.db.execute("DELETE FROM t WHERE id % 9 = ?", (rng.randrange(9),)),
-                 *[lambda: member.write(*rng.sample(range(130), 20))] * 3]
+        steps = [
+            overflow_the_cache,
+            pin,
+            reader.rollback,
+            member.file.verify_all,
+            lambda: member.file.scrub([]),
+            lambda: member.file.flush(0),
+            lambda: member.file.drain(0),
+            lambda: member.db.execute("PRAGMA wal_checkpoint").fetchall(),
+            lambda: member.db.execute("DELETE FROM t WHERE id % 9 = ?", (rng.randrange(9),)),
+            *[lambda: member.write(*rng.sample(range(130), 20))] * 3,
+        ]
         for step in rng.choices(steps, k=100):
             step()
     member.saved.append(rows_of(member.db))

@@ -127,6 +127,7 @@ async def test_a_dead_sync_thread_is_reported_as_an_error(monkeypatch: pytest.Mo
 
 def broken_for(bad: int, write: Callable[[int, bytes], int]) -> Callable[[int, bytes], int]:
     """os.write that fails for one descriptor."""
+
     def writes(fd: int, data: bytes) -> int:
         if fd == bad:
             raise OSError(5, "as if broken")

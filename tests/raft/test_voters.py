@@ -14,8 +14,7 @@ from raftmft.raft.voters import PROBATION_S, REPLACE_AFTER_S, Candidate, VoterPo
 
 
 class Group:
-    """Members a, b, c... with one letter of `zones` each ("." for none). a leads, and commits 4,000 entries a second.
-    """
+    """Members a, b, c... with one letter of `zones` each ("." for none). a leads, and commits 4,000 entries a second."""
 
     def __init__(self, zones: str, voters: str = "abcde", limit: int = 5) -> None:
         self.members = {name: Candidate(name, zone.strip(".")) for name, zone in zip("abcdefghi", zones, strict=False)}
@@ -32,14 +31,25 @@ class Group:
             self.index += 1000
             others = self.members.keys() - {"a"}
             status = RaftStatus(
-                "a", "leader", "a", 1, self.index, self.index, self.index, True,
+                "a",
+                "leader",
+                "a",
+                1,
+                self.index,
+                self.index,
+                self.index,
+                True,
                 contacts={name: 5.0 if name in self.dead else 0.1 for name in others},
                 matched={name: self.index - (9000 if name in self.lagging else 1000) for name in others},
-                configuration=self.configuration, is_settled=True)
+                configuration=self.configuration,
+                is_settled=True,
+            )
             plan = self.plan = self.policy.plan(status, list(self.members.values()), self.limit, self.now_s)
             if step := next_step(self.configuration, "a", self.members, plan.promote, plan.demote):
-                steps += [f"{'+' if name in step.voters else '-'}{name}"
-                          for name in set(step.voters) ^ set(self.configuration.voters)]
+                steps += [
+                    f"{'+' if name in step.voters else '-'}{name}"
+                    for name in set(step.voters) ^ set(self.configuration.voters)
+                ]
                 self.configuration = step
         return " ".join(steps)
 
@@ -86,8 +96,10 @@ def test_a_lower_limit_takes_the_votes_of_silent_members_first() -> None:
     assert group.run() == "-c -b -g -f"
 
 
-@pytest.mark.parametrize(("zones", "dead", "steps"), [
-    ("......", "", "+f -e"), ("xxyyzz", "", "+f -e"), ("xxyyzx", "", ""), ("......", "bc", "")])
+@pytest.mark.parametrize(
+    ("zones", "dead", "steps"),
+    [("......", "", "+f -e"), ("xxyyzz", "", "+f -e"), ("xxyyzx", "", ""), ("......", "bc", "")],
+)
 def test_a_drained_voter_is_replaced_unless_that_risks_the_quorum(zones: str, dead: str, steps: str) -> None:
     group = Group(zones)
     group.members["e"], group.dead = group.members["e"]._replace(is_retiring=True), dead

@@ -58,27 +58,49 @@ class Backup:
         (folder / "pass").touch(0o600)
         (folder / "pass").write_text(PASSPHRASE)
 
-    def add(self, path: bytes, kind: int = FILE, content: bytes = b"", *, mode: int = 0o644, target: bytes = b"",
-            digest: str | None = None, is_encrypted: bool = True) -> list[bytes]:
+    def add(
+        self,
+        path: bytes,
+        kind: int = FILE,
+        content: bytes = b"",
+        *,
+        mode: int = 0o644,
+        target: bytes = b"",
+        digest: str | None = None,
+        is_encrypted: bool = True,
+    ) -> list[bytes]:
         """Adds an entry to alice's home and returns the ids of its chunks."""
         room, stored = memoryview(bytearray(MAX_STORED)), {}
-        chunks = [content[at:at + CHUNK_SIZE] for at in range(0, len(content), CHUNK_SIZE)]
+        chunks = [content[at : at + CHUNK_SIZE] for at in range(0, len(content), CHUNK_SIZE)]
         for chunk in set(chunks):
             stored[chunk] = self._store(bytes(self._keys.encrypt(chunk, room)) if is_encrypted else chunk)
         ids = [stored[chunk] for chunk in chunks]
         made, index_chunks = manifest.pack_ids(len(content), ids)
         inode = self._inodes[path] = next(self._numbers)
-        self.db.execute("INSERT INTO inodes VALUES (?, ?, ?, 1000, 1000, 5, ?, 5, ?, ?, ?, ?, 1, 0, ?)", (
-            inode, kind, mode, MTIME, made.size, made.depth, made.ids or b"".join(map(self._store, index_chunks)),
-            blake3(content).hexdigest() if digest is None else digest, target))
+        self.db.execute(
+            "INSERT INTO inodes VALUES (?, ?, ?, 1000, 1000, 5, ?, 5, ?, ?, ?, ?, 1, 0, ?)",
+            (
+                inode,
+                kind,
+                mode,
+                MTIME,
+                made.size,
+                made.depth,
+                made.ids or b"".join(map(self._store, index_chunks)),
+                blake3(content).hexdigest() if digest is None else digest,
+                target,
+            ),
+        )
         self.link(path, path)
         return ids
 
     def link(self, path: bytes, existing: bytes) -> None:
         parent, _, name = path.rpartition(b"/")
         self.db.execute("UPDATE inodes SET nlink = nlink + 1 WHERE id = ?", (self._inodes[existing],))
-        self.db.execute("INSERT INTO dentries SELECT ?, ?, id, kind FROM inodes WHERE id = ?",
-                        (self._inodes[parent], name, self._inodes[existing]))
+        self.db.execute(
+            "INSERT INTO dentries SELECT ?, ?, id, kind FROM inodes WHERE id = ?",
+            (self._inodes[parent], name, self._inodes[existing]),
+        )
 
     def save(self, hour: int = 0, missing: tuple[bytes, ...] = ()) -> str:
         self.db.execute("PRAGMA wal_checkpoint")
@@ -86,12 +108,16 @@ class Backup:
         return back_up(self.repository, self.folder, self.chunks, hour, state=state, missing=missing).id
 
     def extract(self, *options: str) -> Result:
-        return CliRunner().invoke(extract, [str(self.target), "--passphrase-file", str(self.folder / "pass"), "--to",
-                                            str(self.out), *options])
+        return CliRunner().invoke(
+            extract, [str(self.target), "--passphrase-file", str(self.folder / "pass"), "--to", str(self.out), *options]
+        )
 
     def files(self) -> dict[str, bytes]:
-        return {str(path.relative_to(self.out)): path.read_bytes() for path in self.out.rglob("*")
-                if path.is_file() and not path.is_symlink()}
+        return {
+            str(path.relative_to(self.out)): path.read_bytes()
+            for path in self.out.rglob("*")
+            if path.is_file() and not path.is_symlink()
+        }
 
     def _store(self, stored: bytes) -> bytes:
         self.chunks[blake3(stored).digest()] = stored
@@ -125,8 +151,13 @@ def test_every_kind_of_entry_is_extracted_and_a_second_run_changes_nothing(backu
     backup.add(b"nothing", mode=0)
     backup.add(b"dir/link", LINK, target=b"/hard")
     snapshot = backup.save()
-    expected = {"alice/dir/large": LARGE, "alice/hard": LARGE, "alice/sparse": SPARSE, "alice/nothing": b"",
-                "alice/caf\udce9\n": b"latin"}
+    expected = {
+        "alice/dir/large": LARGE,
+        "alice/hard": LARGE,
+        "alice/sparse": SPARSE,
+        "alice/nothing": b"",
+        "alice/caf\udce9\n": b"latin",
+    }
 
     result = json.loads(backup.extract("-o", "json").stdout)
     assert backup.files() == expected
@@ -135,8 +166,11 @@ def test_every_kind_of_entry_is_extracted_and_a_second_run_changes_nothing(backu
     assert (home / "hard").samefile(home / "dir/large") and os.readlink(home / "dir/link") == "../hard"
     assert (home / "sparse").stat().st_blocks * 512 < 4 * CHUNK_SIZE and not os.listdir(home / "dir/empty")
     assert {path.lstat().st_mtime for path in home.rglob("*")} == {MTIME}
-    assert not [path for path in home.rglob("*") if not path.is_symlink()
-                and stat.S_IMODE(path.stat().st_mode) & 0o7622 != 0o600]
+    assert not [
+        path
+        for path in home.rglob("*")
+        if not path.is_symlink() and stat.S_IMODE(path.stat().st_mode) & 0o7622 != 0o600
+    ]
     assert stat.S_IMODE(backup.out.stat().st_mode) == 0o700
 
     again = backup.extract()
@@ -158,9 +192,18 @@ def test_nothing_is_overwritten_and_no_link_is_followed(backup: Backup, tmp_path
     assert backup.files() == {"alice/other": b"old", "alice/free": b"new"} and not os.listdir(tmp_path / "outside")
 
 
-@pytest.mark.parametrize(("target", "confined"), [
-    (b"x/y", b"x/y"), (b"../x", b"../x"), (b"../../../../etc", b"../../etc"), (b"/etc/passwd", b"../../etc/passwd"),
-    (b"link/../..", b".."), (b".", b"."), (b"/", b"../..")])
+@pytest.mark.parametrize(
+    ("target", "confined"),
+    [
+        (b"x/y", b"x/y"),
+        (b"../x", b"../x"),
+        (b"../../../../etc", b"../../etc"),
+        (b"/etc/passwd", b"../../etc/passwd"),
+        (b"link/../..", b".."),
+        (b".", b"."),
+        (b"/", b"../.."),
+    ],
+)
 def test_a_symbolic_link_stays_in_its_tree(target: bytes, confined: bytes) -> None:
     assert confined_target((b"a", b"b"), target) == confined
 
@@ -186,7 +229,10 @@ def test_damaged_files_are_named_and_the_others_are_written(backup: Backup) -> N
     done = backup.extract("--incomplete")
     assert done.exit_code == 1 and backup.files() == {"alice/good": b"good"}
     assert sorted(line.split(": ")[1] for line in done.stderr.splitlines()) == [
-        "/alice/flipped", "/alice/mismatch", "/alice/unsupplied"]
+        "/alice/flipped",
+        "/alice/mismatch",
+        "/alice/unsupplied",
+    ]
 
 
 def test_a_time_and_paths_select_what_is_extracted(backup: Backup) -> None:
@@ -196,18 +242,21 @@ def test_a_time_and_paths_select_what_is_extracted(backup: Backup) -> None:
     backup.save(1)
     backup.add(b"dir/late", content=b"late")
     backup.save(3)
-    for options, message in ((("--path", "/bob"), "no home or shared folder /bob"),
-                             (("--path", "/alice/../alice"), "has no /alice/../alice"),
-                             (("--as-of", "2025-12-31"), "no snapshot from that time"),
-                             (("--snapshot", "2026"), "matches 2 snapshots")):
+    for options, message in (
+        (("--path", "/bob"), "no home or shared folder /bob"),
+        (("--path", "/alice/../alice"), "has no /alice/../alice"),
+        (("--as-of", "2025-12-31"), "no snapshot from that time"),
+        (("--snapshot", "2026"), "matches 2 snapshots"),
+    ):
         assert message in str(backup.extract(*options).exception) and not backup.out.exists()
     done = backup.extract("--as-of", "2026-01-01T02:00", "--path", "/alice/dir/", "--path", "/alice/dir/\\xff")
     assert done.exit_code == 0 and backup.files() == {"alice/dir/\udcff": b"early"}
 
 
 @in_one_or_two_processes
-def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Backup,
-                                                                    monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_destination_stops_with_one_line_and_no_partial_file(
+    backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def full(*arguments: object) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 

@@ -67,29 +67,50 @@ def test_incomplete_and_future_snapshots_displace_no_good_ones() -> None:
 
 @pytest.mark.parametrize("keep, expected", [(Keep(last=3), [1, 7, 8, 9]), (Keep(daily=3), [1, 5, 7, 9])])
 def test_a_clock_that_was_ahead_does_not_change_which_later_snapshots_are_kept(
-        tmp_path: Path, keep: Keep, expected: list[int]) -> None:
+    tmp_path: Path, keep: Keep, expected: list[int]
+) -> None:
     """The second snapshot is 20 days ahead, and the state's time stands still from then on."""
     clock_hours = [0, 20 * DAY, *range(DAY, 5 * DAY, 12)]
     with closing(repository_in(new_storage())) as repository:
-        ids = [back_up(repository, tmp_path, blobs([number]), number and 20 * DAY, index=1 + number,
-                       clock_ms=START_MS + hour * HOUR_MS).id for number, hour in enumerate(clock_hours)]
+        ids = [
+            back_up(
+                repository,
+                tmp_path,
+                blobs([number]),
+                number and 20 * DAY,
+                index=1 + number,
+                clock_ms=START_MS + hour * HOUR_MS,
+            ).id
+            for number, hour in enumerate(clock_hours)
+        ]
         assert sorted(map(ids.index, prune(repository, keep, now_ms=START_MS + 5 * DAY * HOUR_MS).kept)) == expected
 
 
 def test_the_last_snapshots_are_kept_even_if_the_clock_was_behind(tmp_path: Path) -> None:
     with closing(repository_in(new_storage())) as repository:
-        ids = [back_up(repository, tmp_path, blobs([number]), min(number, 2), index=1 + number,
-                       clock_ms=START_MS - 20 * DAY * HOUR_MS * (number > 2) + number * HOUR_MS).id
-               for number in range(9)]
+        ids = [
+            back_up(
+                repository,
+                tmp_path,
+                blobs([number]),
+                min(number, 2),
+                index=1 + number,
+                clock_ms=START_MS - 20 * DAY * HOUR_MS * (number > 2) + number * HOUR_MS,
+            ).id
+            for number in range(9)
+        ]
         assert prune(repository, Keep(last=2), now_ms=START_MS + DAY * HOUR_MS).kept == sorted(ids[-2:])
 
 
 def test_a_clock_that_was_behind_does_not_displace_the_snapshot_of_an_earlier_day(tmp_path: Path) -> None:
     """The last snapshot is made on the third day, while the clock shows the first."""
     with closing(repository_in(new_storage())) as repository:
-        ids = [back_up(repository, tmp_path, blobs([number]), hour, index=1 + number,
-                       clock_ms=START_MS + clock_hour * HOUR_MS).id
-               for number, (hour, clock_hour) in enumerate([(0, 0), (DAY, DAY), (2 * DAY, 2 * DAY), (2 * DAY, 0)])]
+        ids = [
+            back_up(
+                repository, tmp_path, blobs([number]), hour, index=1 + number, clock_ms=START_MS + clock_hour * HOUR_MS
+            ).id
+            for number, (hour, clock_hour) in enumerate([(0, 0), (DAY, DAY), (2 * DAY, 2 * DAY), (2 * DAY, 0)])
+        ]
         assert prune(repository, Keep(daily=3), now_ms=START_MS + 3 * DAY * HOUR_MS).kept == sorted(ids)
 
 
@@ -98,13 +119,20 @@ def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, in
     """The second snapshot is restored twice. The later cluster knows nothing of the one before it."""
     first, second = History("id2", {"id1": 20}), History("id3", {"id1": 20})
     with closing(repository_in(new_storage(), tmp_path / "cache")) as repository:
+
         def made(hour: int, index: int, by: History) -> str:
             repository.claim("files", by.cluster_id)
             return back_up(repository, tmp_path, blobs([hour]), hour, index=index, history=by).id
 
         def pruned(**options: Any) -> pruning.PruneReport:
-            return prune(repository, Keep(last=1), cluster_id="id3", ancestors=second.ancestors,
-                         incremental=incremental, **options)
+            return prune(
+                repository,
+                Keep(last=1),
+                cluster_id="id3",
+                ancestors=second.ancestors,
+                incremental=incremental,
+                **options,
+            )
 
         shared = [made(0, 10, History("id1")), made(1, 20, History("id1"))]
         diverged = {made(2, 21, History("id1")): NEWER, made(3, 30, History("id1")): NEWER, made(4, 25, first): FOREIGN}
@@ -195,8 +223,9 @@ def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
         with suppress(StorageError), closing(repository_in(storage)) as repository:
             prune(repository, Keep(last=2))
         # Most calls only read, so many failures leave the same objects, except for the random names of new ones.
-        outcomes[tuple(sorted(name if name in original.objects else name.partition("/")[0]
-                              for name in storage.objects))] = storage
+        outcomes[
+            tuple(sorted(name if name in original.objects else name.partition("/")[0] for name in storage.objects))
+        ] = storage
         if not reached:
             break
     assert number > 40 and len(outcomes) > 10
@@ -209,10 +238,12 @@ def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
         assert_all_restorable(storage, tmp_path, kept)
 
 
-@pytest.mark.parametrize(("is_fenced", "later_prunes"), [
-    (True, 0), pytest.param(False, 0, marks=pytest.mark.soak), (False, 2)])
-def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(tmp_path: Path, is_fenced: bool,
-                                                                   later_prunes: int) -> None:
+@pytest.mark.parametrize(
+    ("is_fenced", "later_prunes"), [(True, 0), pytest.param(False, 0, marks=pytest.mark.soak), (False, 2)]
+)
+def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(
+    tmp_path: Path, is_fenced: bool, later_prunes: int
+) -> None:
     """The later run needs everything that the stalled prune takes for garbage."""
     original = history(tmp_path)
     later: list[str] = []
@@ -266,8 +297,9 @@ def test_packs_are_retired_before_the_fence_and_deleted_after_it(tmp_path: Path)
         assert not (operation == "delete" and name.startswith("packs/")) or f"retired/{name[8:]}" in fenced
 
     storage.before = check
-    assert prune(repository_in(storage, tmp_path), Keep(last=2),
-                 fence=lambda: fenced.update(names(storage, "retired/"))).packs_deleted
+    assert prune(
+        repository_in(storage, tmp_path), Keep(last=2), fence=lambda: fenced.update(names(storage, "retired/"))
+    ).packs_deleted
 
 
 def test_a_prune_stops_when_another_cluster_claims_the_repository(tmp_path: Path) -> None:
@@ -306,7 +338,8 @@ def test_a_snapshot_that_has_lost_data_displaces_no_intact_one(tmp_path: Path) -
     del storage.objects[f"packs/{place.pack[0]}/{place.pack}"]
     done = prune(repository, Keep(last=1))
     assert done.kept == [ids[1], ids[3]] and done.problems == [
-        "data is lost in 1 kept snapshot; run raftmft backup verify for details"]
+        "data is lost in 1 kept snapshot; run raftmft backup verify for details"
+    ]
 
 
 def test_a_pack_whose_needed_data_cannot_be_copied_is_not_deleted(tmp_path: Path) -> None:
@@ -327,8 +360,10 @@ def test_the_only_intact_copy_of_a_blob_is_never_deleted(tmp_path: Path, damaged
     with closing(repository_in(storage, tmp_path / "cache")) as repository:
         snapshot = back_up(repository, tmp_path, EVERYTHING)
         repository.write_pack(blobs(range(70)).items())
-        place = sorted(repository.catalog.use(lambda cache: cache.places(list(blobs([0])))),
-                       key=lambda place: len(storage.objects[path_of(place.pack)]))[damaged]
+        place = sorted(
+            repository.catalog.use(lambda cache: cache.places(list(blobs([0])))),
+            key=lambda place: len(storage.objects[path_of(place.pack)]),
+        )[damaged]
         path = path_of(place.pack)
         storage.objects[path] = flipped(storage.objects[path], place.offset)
         for _ in range(2):
@@ -369,8 +404,9 @@ def prune_incrementally(storage: MemoryStorage, cache: Path, keep: Keep) -> prun
 
 
 @pytest.mark.parametrize("tiny_bytes", [0, 1500])
-def test_an_incremental_prune_leaves_nothing_for_a_full_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                            tiny_bytes: int) -> None:
+def test_an_incremental_prune_leaves_nothing_for_a_full_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tiny_bytes: int
+) -> None:
     monkeypatch.setattr(pruning, "TINY_PACK_BYTES", tiny_bytes)
     monkeypatch.setattr(idlists, "MAX_ROOT_IDS", 2)
     storage, chance, numbers, keep = new_storage(), random.Random(tiny_bytes), set(), Keep(last=2, daily=2)
@@ -389,8 +425,9 @@ def test_an_incremental_prune_leaves_nothing_for_a_full_one(tmp_path: Path, monk
 
 
 @pytest.mark.usefixtures("no_tiny_packs")
-def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(tmp_path: Path,
-                                                                        monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     marked, costs, mark = [], [], Usage.mark
     monkeypatch.setattr(Usage, "mark", lambda usage, ids: marked.append(len(ids.ids)) or mark(usage, ids))
     for count in (300, 3000):
@@ -409,10 +446,20 @@ def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(tmp_path
 
 
 @pytest.mark.usefixtures("no_tiny_packs")
-@pytest.mark.parametrize("damage", [
-    "DELETE FROM blobs", "DELETE FROM trailers", "DELETE FROM packs", "UPDATE blobs SET offset = offset + 1",
-    "UPDATE blobs SET length = 1", "UPDATE trailers SET trailer = zeroblob(37)", "UPDATE facts SET value = zeroblob(8)",
-    "DELETE FROM facts WHERE number % 2", "DELETE FROM facts WHERE number % 2 = 0"])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "DELETE FROM blobs",
+        "DELETE FROM trailers",
+        "DELETE FROM packs",
+        "UPDATE blobs SET offset = offset + 1",
+        "UPDATE blobs SET length = 1",
+        "UPDATE trailers SET trailer = zeroblob(37)",
+        "UPDATE facts SET value = zeroblob(8)",
+        "DELETE FROM facts WHERE number % 2",
+        "DELETE FROM facts WHERE number % 2 = 0",
+    ],
+)
 def test_a_damaged_cache_makes_a_prune_delete_neither_more_nor_less(tmp_path: Path, damage: str) -> None:
     storage, cache = history(tmp_path), tmp_path / "cache"
     kept = prune_incrementally(storage, cache, Keep()).kept[2:]
@@ -430,8 +477,12 @@ def test_an_incremental_prune_notices_that_a_settled_pack_is_lost(tmp_path: Path
     repository = repository_in(storage, cache)
     (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([50]))))
     repository.write_pack(blobs(range(40, 60)).items())  # an unnecessary copy, until the fence loses the original
-    prune(repository, Keep(), incremental=True,
-          fence=lambda: storage.objects.pop(f"packs/{place.pack[0]}/{place.pack}", None))
+    prune(
+        repository,
+        Keep(),
+        incremental=True,
+        fence=lambda: storage.objects.pop(f"packs/{place.pack[0]}/{place.pack}", None),
+    )
     assert_all_restorable(storage, tmp_path, ids)
 
     prune_incrementally(storage, cache, Keep())

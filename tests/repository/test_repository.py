@@ -81,8 +81,9 @@ def test_the_location_and_the_passphrase_suffice_to_read_everything(tmp_path: Pa
 
     stored = b"".join(path.read_bytes() for path in (tmp_path / "target").rglob("*") if path.is_file())
     blob_id, content = next(iter(chunks.items()))
-    assert not [secret for secret in (b"name of a user", b"cluster_id", CLUSTER_KEY, blob_id, content)
-                if secret in stored]
+    assert not [
+        secret for secret in (b"name of a user", b"cluster_id", CLUSTER_KEY, blob_id, content) if secret in stored
+    ]
 
 
 def test_an_unchanged_run_writes_only_its_snapshot(tmp_path: Path) -> None:
@@ -180,10 +181,21 @@ def test_the_snapshot_with_the_highest_index_is_selected_if_times_are_equal(tmp_
         assert select_snapshot(repository).info.index == index
 
 
-@pytest.mark.parametrize("damage", [
-    "garbage", "truncated", "DELETE FROM blobs", "UPDATE blobs SET offset = offset + 1", "DROP TABLE packs",
-    "UPDATE blobs SET length = 'x'", "UPDATE facts SET value = '[]'", "UPDATE trailers SET trailer = zeroblob(37)",
-    "PRAGMA user_version = 9", "ALTER TABLE blobs RENAME COLUMN pack TO pbck"])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "garbage",
+        "truncated",
+        "DELETE FROM blobs",
+        "UPDATE blobs SET offset = offset + 1",
+        "DROP TABLE packs",
+        "UPDATE blobs SET length = 'x'",
+        "UPDATE facts SET value = '[]'",
+        "UPDATE trailers SET trailer = zeroblob(37)",
+        "PRAGMA user_version = 9",
+        "ALTER TABLE blobs RENAME COLUMN pack TO pbck",
+    ],
+)
 def test_a_damaged_cache_hides_neither_stored_nor_lost_blobs(tmp_path: Path, damage: str) -> None:
     storage, kept, lost = new_storage(), blobs(range(300)), blobs(range(300, 600))
     with closing(repository_in(storage, tmp_path / "cache")) as repository:
@@ -257,7 +269,7 @@ def test_a_long_list_of_ids_changes_only_near_an_insertion(tmp_path: Path) -> No
     for stored, joined, step in zip(pieces, (ids, ids[:3200] + b"i" * 32 + ids[3200:]), (3200, 320_000), strict=True):
         writer = IdListWriter(stored.__setitem__)
         for at in range(0, len(joined), step):
-            writer.add(joined[at:at + step])
+            writer.add(joined[at : at + step])
         root = writer.finish()
     assert root.depth == 2 and len(pieces[1].keys() - pieces[0].keys()) == 2
     repository = repository_in(new_storage(), tmp_path)

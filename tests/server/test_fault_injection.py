@@ -14,18 +14,38 @@ from raftmft.node.members.faults import Faults, why_not
 
 def facts(modes=("active",) * 3, dead="", full="", **more):
     rows = [MemberRow(name, name, "h", 1, 1, 2, "", mode) for name, mode in zip("abcde", modes, strict=False)]
-    return replace(Facts(
-        "c", rows, {m.id: "dead" if m.id in dead else "alive" for m in rows},
-        {m.id: {"has_quorum": True, "disk": Disk.FULL if m.id in full else Disk.FINE} for m in rows}, {}, "a", 1, 1,
-        True, 3, 10, [m.id for m in rows]), **more)
+    return replace(
+        Facts(
+            "c",
+            rows,
+            {m.id: "dead" if m.id in dead else "alive" for m in rows},
+            {m.id: {"has_quorum": True, "disk": Disk.FULL if m.id in full else Disk.FINE} for m in rows},
+            {},
+            "a",
+            1,
+            1,
+            True,
+            3,
+            10,
+            [m.id for m in rows],
+        ),
+        **more,
+    )
 
 
-@pytest.mark.parametrize(("given", "why"), [
-    (facts(), ""), (facts(("active", "standby", "witness")), ""), (facts(full="a"), ""),
-    (facts(("active",) * 5, dead="e"), "e is dead"), (facts(("active",) * 2), "the others would have no quorum"),
-    (facts(("active", "draining", "draining")), "no other member accepts sessions"),
-    (facts(full="b"), "too few other members could store uploads"),
-    (facts(replicas=1), "some files may have no copy on the other members")])
+@pytest.mark.parametrize(
+    ("given", "why"),
+    [
+        (facts(), ""),
+        (facts(("active", "standby", "witness")), ""),
+        (facts(full="a"), ""),
+        (facts(("active",) * 5, dead="e"), "e is dead"),
+        (facts(("active",) * 2), "the others would have no quorum"),
+        (facts(("active", "draining", "draining")), "no other member accepts sessions"),
+        (facts(full="b"), "too few other members could store uploads"),
+        (facts(replicas=1), "some files may have no copy on the other members"),
+    ],
+)
 def test_a_fault_is_refused_if_the_cluster_could_not_tolerate_it(given, why):
     assert why_not(given, "a") == why
 

@@ -122,9 +122,15 @@ def clients(site, meter):
     for path in (["a.txt"], [ONE, "a.txt"], ["shared", f"{ONE}.txt"], ["a.csv"], ["shared", f"{ONE}-a"]):
         with meter(f"upload {path}"):
             upload(site, session, *path)
-    for command in (c.Mkdir(session, (b"d",)), c.Rename(session, (b"a.txt",), (b"d", b"b.txt")),
-                    c.Rename(session, (b"d",), (ONE.encode(), b"d")), c.Remove(session, (ONE.encode(), b"a.txt")),
-                    c.Guessed((("192.0.2.9:1", ONE),) * 30), c.EventRetry((1, 2), drop=True), c.Logout(session)):
+    for command in (
+        c.Mkdir(session, (b"d",)),
+        c.Rename(session, (b"a.txt",), (b"d", b"b.txt")),
+        c.Rename(session, (b"d",), (ONE.encode(), b"d")),
+        c.Remove(session, (ONE.encode(), b"a.txt")),
+        c.Guessed((("192.0.2.9:1", ONE),) * 30),
+        c.EventRetry((1, 2), drop=True),
+        c.Logout(session),
+    ):
         with meter(f"{type(command).__name__} {len(meter.costs)}"):
             site.ok(command)
     with meter("periodic cleanup"):
@@ -132,18 +138,30 @@ def clients(site, meter):
 
 
 async def reads(site, meter):
-    paths = ["/export", "/bans", "/retention", "/holds", "/users?sort=-files&limit=5", f"/users/{ONE}/effective",
-             "/groups/everyone", f"/impact/user-disable?name={ONE}", f"/impact/folder-revoke?name={ONE}&group={ONE}",
-             f"/impact/group-member-remove?name={ONE}&user={ONE}", f"/impact/user-revoke?name={ONE}"]
+    paths = [
+        "/export",
+        "/bans",
+        "/retention",
+        "/holds",
+        "/users?sort=-files&limit=5",
+        f"/users/{ONE}/effective",
+        "/groups/everyone",
+        f"/impact/user-disable?name={ONE}",
+        f"/impact/folder-revoke?name={ONE}&group={ONE}",
+        f"/impact/group-member-remove?name={ONE}&user={ONE}",
+        f"/impact/user-revoke?name={ONE}",
+    ]
     for kind in ("user", "group", "folder", "rule", "connection", "job", "expectation"):
         paths += [f"/{kind}s", f"/{kind}s/{ONE}", f"/impact/{kind.removesuffix('ation')}-remove?name={ONE}"]
     for path in paths:
         with meter(path):
             await site.do("GET", path)
     settings = Settings("n1", "127.0.0.1")
-    areas = (ShareLinksApi(site.state, site, settings, Mailer(site.state.machine, None, settings)),
-             ApiKeysApi(site.state, site),
-             Names(site.state, site))
+    areas = (
+        ShareLinksApi(site.state, site, settings, Mailer(site.state.machine, None, settings)),
+        ApiKeysApi(site.state, site),
+        Names(site.state, site),
+    )
     others = Client([one for area in areas for one in area.operations()])
     for path in (f"{V1}/links", f"{V1}/users/{ONE}/api-keys", *(f"/panel/names?of={kind}" for kind in KINDS)):
         with meter(path):
@@ -177,8 +195,12 @@ async def status(site, meter):
 async def schedulers(site, meter):
     leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
     rules = RuleScheduler(site.machine, site, leader, dict, dict)
-    for look in (rules.look, rules.report_expiries, PullScheduler(site.machine, site, leader, None).begin_due,
-                 ExpectationScheduler(site.state, site).look):
+    for look in (
+        rules.look,
+        rules.report_expiries,
+        PullScheduler(site.machine, site, leader, None).begin_due,
+        ExpectationScheduler(site.state, site).look,
+    ):
         with meter(look.__qualname__):
             await look(NOW_MS)
 
@@ -203,25 +225,47 @@ async def sessions(site, meter):
 
 async def changes(site, meter):
     requests = [
-        ("PATCH", f"/users/{ONE}", {"names": "*.csv"}), ("PATCH", f"/groups/{ONE}", {"max_sessions": 3}),
-        ("PATCH", f"/folders/{ONE}", {"max_files": 9}), ("PATCH", f"/rules/{ONE}", {"note": "n"}),
+        ("PATCH", f"/users/{ONE}", {"names": "*.csv"}),
+        ("PATCH", f"/groups/{ONE}", {"max_sessions": 3}),
+        ("PATCH", f"/folders/{ONE}", {"max_files": 9}),
+        ("PATCH", f"/rules/{ONE}", {"note": "n"}),
         ("PATCH", f"/connections/{ONE}", {"url": "ftpes://other@127.0.0.1:9/", "password": "p"}),
-        ("PATCH", f"/jobs/{ONE}", {"after": "delete"}), ("PATCH", f"/expectations/{ONE}", {"min_count": 2}),
-        ("POST", "/bans", {"network": "192.0.2.0/24"}), ("DELETE", "/bans?network=192.0.2.0/24", {}),
+        ("PATCH", f"/jobs/{ONE}", {"after": "delete"}),
+        ("PATCH", f"/expectations/{ONE}", {"min_count": 2}),
+        ("POST", "/bans", {"network": "192.0.2.0/24"}),
+        ("DELETE", "/bans?network=192.0.2.0/24", {}),
         ("POST", "/apply", {"document": many_partners.document([999], "127.0.0.1:9", "0 3 * * *")}),
-        *(("DELETE", path, {}) for path in (
-            f"/jobs/{ONE}", f"/rules/{ONE}-other", f"/connections/{ONE}", f"/expectations/{ONE}", f"/users/{ONE}",
-            f"/groups/{ONE}", f"/retention?path=/:{ONE}", f"/folders/{ONE}?force=true"))]
+        *(
+            ("DELETE", path, {})
+            for path in (
+                f"/jobs/{ONE}",
+                f"/rules/{ONE}-other",
+                f"/connections/{ONE}",
+                f"/expectations/{ONE}",
+                f"/users/{ONE}",
+                f"/groups/{ONE}",
+                f"/retention?path=/:{ONE}",
+                f"/folders/{ONE}?force=true",
+            )
+        ),
+    ]
     for method, path, body in requests:
         with meter(f"{method} {path}"):
             await site.do(method, path, **body)
 
 
 async def test_the_cost_of_a_step_does_not_grow_with_the_number_of_partners(tmp_path, monkeypatch):
-    for module, name, value in ((paging, "PAGE_ROWS", 4), (walks, "SLICE", 16), (lookups, "MAX_CACHED_ROWS", 2),
-                                (checks, "MAX_CHECKED_AT_ONCE", 4), (descriptions, "MAX_LIVE_JOBS", 4),
-                                (records, "PAGE_ROWS", 4), (share_links, "now_ms", lambda: NOW_MS),
-                                (plans, "MAX_STEP_COST", 20), (registry, "SPECS_EXAMINED", 1)):
+    for module, name, value in (
+        (paging, "PAGE_ROWS", 4),
+        (walks, "SLICE", 16),
+        (lookups, "MAX_CACHED_ROWS", 2),
+        (checks, "MAX_CHECKED_AT_ONCE", 4),
+        (descriptions, "MAX_LIVE_JOBS", 4),
+        (records, "PAGE_ROWS", 4),
+        (share_links, "now_ms", lambda: NOW_MS),
+        (plans, "MAX_STEP_COST", 20),
+        (registry, "SPECS_EXAMINED", 1),
+    ):
         monkeypatch.setattr(module, name, value)
     monkeypatch.setattr("raftmft.core.identity.sessions.MAX_EXPIRED_AT_ONCE", 5)
     costs = []
@@ -233,6 +277,9 @@ async def test_the_cost_of_a_step_does_not_grow_with_the_number_of_partners(tmp_
             await part(site, meter)
         costs.append(meter.costs)
     few, many = costs
-    growing = {name: (few[name], many[name], meter.busiest[name]) for name in few
-               if any(after - before >= MANY - FEW for before, after in zip(few[name], many[name], strict=True))}
+    growing = {
+        name: (few[name], many[name], meter.busiest[name])
+        for name in few
+        if any(after - before >= MANY - FEW for before, after in zip(few[name], many[name], strict=True))
+    }
     assert not growing, "\n".join(map(str, growing.items()))

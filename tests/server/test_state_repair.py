@@ -56,9 +56,15 @@ def test_a_rejoined_or_recovered_member_starts(data_dir, identity):
     assert data_dir.state.exists()
 
 
-@pytest.mark.parametrize(("earlier", "age_ms", "is_repaired"), [
-    (MAX_REPAIRS - 1, 0, True), (MAX_REPAIRS, 0, False), (MAX_REPAIRS, PERIOD_MS, True),
-    (MAX_REPAIRS, -2 * PERIOD_MS, True)])
+@pytest.mark.parametrize(
+    ("earlier", "age_ms", "is_repaired"),
+    [
+        (MAX_REPAIRS - 1, 0, True),
+        (MAX_REPAIRS, 0, False),
+        (MAX_REPAIRS, PERIOD_MS, True),
+        (MAX_REPAIRS, -2 * PERIOD_MS, True),
+    ],
+)
 def test_repairs_are_limited_per_day(data_dir, earlier, age_ms, is_repaired):
     for number in range(earlier):
         diverge(data_dir, member=str(number), age_ms=age_ms)

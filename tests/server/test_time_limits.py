@@ -59,8 +59,9 @@ class Links:
 
     def _silent_s(self, member: str) -> float:
         now = trio.current_time()
-        return now - min((at for ends, at in self._cluster.broken_at.items() if {*ends} == {self._me, member}),
-                         default=now)
+        return now - min(
+            (at for ends, at in self._cluster.broken_at.items() if {*ends} == {self._me, member}), default=now
+        )
 
     def connected(self) -> frozenset[str]:
         return frozenset(m for m in IDS if m != self._me and self._silent_s(m) <= links.SILENCE_LIMIT_S)
@@ -82,8 +83,9 @@ class Node:
         self.cluster, self.me = cluster, me
         self.machine = open_machine(":memory:")
         state = ReplicatedState(self.machine)
-        replica = Replica(me, IDS, Journal("journal", disk=SimDisk()), state, timing=Timing(),
-                          rng=Random(cluster.rng.random()))
+        replica = Replica(
+            me, IDS, Journal("journal", disk=SimDisk()), state, timing=Timing(), rng=Random(cluster.rng.random())
+        )
         self.driver = RaftDriver(replica, self._send_raft)
         self.membership = Membership(me, incarnation=1, chance=Random(cluster.rng.random()))
         self.membership.set_members(IDS)
@@ -114,6 +116,7 @@ class Node:
 
     def _send_gossip(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
+
             def arrive(node: Node, message: Message = message) -> None:
                 node._send_gossip(node.membership.receive(self.me, message, trio.current_time()))
 
@@ -256,7 +259,8 @@ async def test_sessions_do_not_expire_while_either_raft_or_gossip_reaches_their_
 @pytest.mark.parametrize("seed", range(scaled(1, 20)))
 @pytest.mark.parametrize(("source", "target", "successor"), [(0, 1, 2), (1, 0, 2), (1, 2, 0)])
 async def test_no_request_fails_when_one_link_fails_in_one_direction(
-        source: int, target: int, successor: int, seed: int) -> None:
+    source: int, target: int, successor: int, seed: int
+) -> None:
     """Any member may serve the clients of the uninvolved one, so all three must continue. Node 0 leads at first."""
     async with running(seed) as cluster:
         nodes = [leader := cluster.one("leader"), *cluster.others(leader)]
@@ -324,7 +328,8 @@ def mirror(member: chunk_cluster.Member, store: SegmentStore) -> None:
 
 @pytest.mark.parametrize("how", ["removed", "replaced"])
 async def test_space_is_reclaimed_on_every_member_within_two_minutes(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
     monkeypatch.setattr(reclaimer, "Pace", lambda is_busy: lambda size: None)  # it sleeps in real time
     cluster = chunk_cluster.Cluster(tmp_path, 1, chunk_cluster.MEMBERS)
     cluster.random.random = lambda: 0.5  # type: ignore[method-assign]  # nothing fails
@@ -334,8 +339,10 @@ async def test_space_is_reclaimed_on_every_member_within_two_minutes(
             member.apply(len(cluster.log))
 
     with ExitStack() as stack:
-        stores = [stack.enter_context(closing(SegmentStore(tmp_path / member.name, reserve_bytes=0)))
-                  for member in cluster.members]
+        stores = [
+            stack.enter_context(closing(SegmentStore(tmp_path / member.name, reserve_bytes=0)))
+            for member in cluster.members
+        ]
         async with trio.open_nursery() as nursery:
             await cluster.start(nursery)
             client = chunk_cluster.Client(cluster.members[0], "ann")

@@ -53,14 +53,20 @@ async def site_at(folder, partners, **level):
 async def site(tmp_path, partners):
     site = await site_at(tmp_path, partners)
     grants = [{"folder": "inbox", "rights": "all"}, {"folder": "split", "rights": "all", "subdirectory": "{user}"}]
-    await site.do("POST", "/apply", document={
-        "folders": {"inbox": {}, "split": {}, "secret": {}, "Äpfel": {}},
-        "groups": {"banks": {"grants": grants, "managers": ["token:desk"]}},
-        "users": {"acme": {"groups": ["banks"], "max_files": 1}, "acme2": {}},
-        "jobs": {"fetch": {"connection": "p00000", "user": "acme"}},
-        "rules": {name: {"on": ["upload"], "actions": ["delete"], **fields} for name, (fields, _) in RULES.items()},
-        "expectations": {name: {"names": "*.csv", "by": "06:00", **fields}
-                         for name, (fields, _) in EXPECTATIONS.items()}})
+    await site.do(
+        "POST",
+        "/apply",
+        document={
+            "folders": {"inbox": {}, "split": {}, "secret": {}, "Äpfel": {}},
+            "groups": {"banks": {"grants": grants, "managers": ["token:desk"]}},
+            "users": {"acme": {"groups": ["banks"], "max_files": 1}, "acme2": {}},
+            "jobs": {"fetch": {"connection": "p00000", "user": "acme"}},
+            "rules": {name: {"on": ["upload"], "actions": ["delete"], **fields} for name, (fields, _) in RULES.items()},
+            "expectations": {
+                name: {"names": "*.csv", "by": "06:00", **fields} for name, (fields, _) in EXPECTATIONS.items()
+            },
+        },
+    )
     site.ok(c.AdminTokenAdd("desk", "manager", "3" * 64))
     return site
 
@@ -106,20 +112,32 @@ async def test_each_role_sees_only_the_problems_and_items_that_it_can_list(site)
     assert await names(site, "groups", limit=5) == ["banks"]
     for name in ("p00000", "nobody"):
         assert await site.api.refused("GET", f"{V1}/users/{name}/overview") == (
-            404, f"there is no user {name}; see raftmft user list")
+            404,
+            f"there is no user {name}; see raftmft user list",
+        )
 
 
 async def test_a_new_user_does_not_inherit_the_problems_of_a_removed_one(site):
     async def problems():
         return {one["kind"] for one in (await site.do("GET", "/users/acme/overview"))["problems"]}
 
-    await site.do("POST", "/rules", name="scan", on=["inspect"], names="*.exe", hold=True,
-                  actions=(await site.do("GET", "/rules/p00001-other"))["actions"])
+    await site.do(
+        "POST",
+        "/rules",
+        name="scan",
+        on=["inspect"],
+        names="*.exe",
+        hold=True,
+        actions=(await site.do("GET", "/rules/p00001-other"))["actions"],
+    )
     session, kinds = site.login("acme"), {"failed-events", "pending-files"}
     for name in (b"b.txt", b"b.exe"):
         begun = site.ok(c.BeginUpload(session, (b"inbox", name), create=True))
-        site.ok(c.ScreenedPublish(session, begun["upload"], EMPTY, site.machine.settings.placement, "0" * 64,
-                                  Attrs(), 0, False, Verdict()))
+        site.ok(
+            c.ScreenedPublish(
+                session, begun["upload"], EMPTY, site.machine.settings.placement, "0" * 64, Attrs(), 0, False, Verdict()
+            )
+        )
     site.machine.catalog.rows("UPDATE events SET error = 'refused', state = 'failed'")
     assert kinds <= await problems()
     await site.do("DELETE", "/users/acme")
@@ -135,9 +153,16 @@ async def test_the_overview_works_before_an_upgrade_is_complete(tmp_path, partne
 
 
 async def test_the_pages_of_a_list_contain_each_item_once_in_any_order(site):
-    for path, orders in {"rules": ["state", "-done"], "jobs": ["state", "connection", "-last_run"],
-                         "connections": ["state", "last_use"], "expectations": ["state"], "groups": ["-name"],
-                         "folders": ["used_bytes"], "bans": ["-since"], "retention": ["kept_bytes"]}.items():
+    for path, orders in {
+        "rules": ["state", "-done"],
+        "jobs": ["state", "connection", "-last_run"],
+        "connections": ["state", "last_use"],
+        "expectations": ["state"],
+        "groups": ["-name"],
+        "folders": ["used_bytes"],
+        "bans": ["-since"],
+        "retention": ["kept_bytes"],
+    }.items():
         whole = await names(site, path)
         for sort in orders:
             pages = [await names(site, path, sort=sort, limit=2, offset=at) for at in range(0, len(whole), 2)]

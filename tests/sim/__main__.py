@@ -18,9 +18,11 @@ PROGRESS_S = 2.0
 def summary(reports: list[Report]) -> str:
     """What all of them came to, in lines."""
     count = len(reports)
-    lines = [f"{count} seeds, {sum(r.seconds for r in reports):.0f} virtual seconds, "
-             f"{sum(r.commands for r in reports)} commands, {sum(r.reads for r in reports)} reads, "
-             f"{sum(r.faults.total() for r in reports)} faults"]
+    lines = [
+        f"{count} seeds, {sum(r.seconds for r in reports):.0f} virtual seconds, "
+        f"{sum(r.commands for r in reports)} commands, {sum(r.reads for r in reports)} reads, "
+        f"{sum(r.faults.total() for r in reports)} faults"
+    ]
     for name in sorted(set().union(*(r.coverage for r in reports))):
         total, seen = sum(r.coverage[name] for r in reports), sum(bool(r.coverage[name]) for r in reports)
         lines.append(f"  {name}: {total}, in {seen} of {count} seeds ({seen / count:.0%})")
@@ -49,13 +51,16 @@ def main() -> int:
     started = shown = time.monotonic()
     seeds = (seed for seed in itertools.count(options.seed) if is_leased(seed) or not options.leased)
     seeds = (seed for seed in seeds if has_non_voters(seed) or not options.non_voters)
-    for report in run_many(itertools.islice(seeds, options.seeds), options.seconds, jobs=options.jobs,
-                           calm=options.quiet):
+    for report in run_many(
+        itertools.islice(seeds, options.seeds), options.seconds, jobs=options.jobs, calm=options.quiet
+    ):
         reports.append(report)
         if report.failure:
             print("\n".join(report.trace[-TRACE_SHOWN:]))
-            print(f"\nseed {report.seed} failed: {report.failure}\n"
-                  f"replay it: ./scripts/sim --seed {report.seed} --seconds {options.seconds:g} [--trace]")
+            print(
+                f"\nseed {report.seed} failed: {report.failure}\n"
+                f"replay it: ./scripts/sim --seed {report.seed} --seconds {options.seconds:g} [--trace]"
+            )
             return 1
         if time.monotonic() - shown >= PROGRESS_S or len(reports) == options.seeds:
             shown = time.monotonic()

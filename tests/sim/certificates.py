@@ -51,11 +51,25 @@ class Member:
         self.roster = Roster(Seed("files", CLUSTER, name, specs, 3, "", "00", "00"), state, lambda _: None)
         self.me = hello.LocalIdentity.load(name, CLUSTER, files, self.roster.endorsed)
         self.authority = Authority(
-            state, files.authority, lambda: certs.unseal(KEY, AUTHORITY_KEY, state.machine.settings.sealed_ca_key),
-            self.clock_ms)
+            state,
+            files.authority,
+            lambda: certs.unseal(KEY, AUTHORITY_KEY, state.machine.settings.sealed_ca_key),
+            self.clock_ms,
+        )
         self.renewal = Renewal(CLUSTER, name, files, state, self, self.authority, [self.me.reload], self.clock_ms)
-        self.rollover = Rollover(name, state, self, self.authority, self.renewal, lambda: KEY, lambda: True,
-                                 lambda: None, self.clock_ms, world.stamp_ms, stagger_s=0)
+        self.rollover = Rollover(
+            name,
+            state,
+            self,
+            self.authority,
+            self.renewal,
+            lambda: KEY,
+            lambda: True,
+            lambda: None,
+            self.clock_ms,
+            world.stamp_ms,
+            stagger_s=0,
+        )
 
     def clock_ms(self) -> int:
         return self.world.now_ms + self.error_ms
@@ -87,8 +101,11 @@ class World:
         self.commit(c.Bootstrap("files", CLUSTER, specs, "ssh-ed25519 AAAA", b"host", sealed))
         for name in issued:
             self.commit(c.MemberBoot(name, b"n", "1", self.level))
-        for command in (c.FeatureRaise(self.level), c.MemberRemove("removed"),
-                        c.CertRevoke(issued["revoked"].fingerprint)):
+        for command in (
+            c.FeatureRaise(self.level),
+            c.MemberRemove("removed"),
+            c.CertRevoke(issued["revoked"].fingerprint),
+        ):
             self.commit(command)
         self.commit(c.KeyRotate("", "k1", b"host", sealed, len(self.log)))
 
@@ -97,7 +114,7 @@ class World:
 
     def commit(self, command: c.Command) -> dict[str, Any]:
         self.log.append(Entry(len(self.log) + 1, self.stamp_ms(), c.Envelope(command)))
-        outcomes = [member.state.apply_batch(self.log[member.state.applied:])[-1] for member in self.running]
+        outcomes = [member.state.apply_batch(self.log[member.state.applied :])[-1] for member in self.running]
         return value_of(outcomes[0])
 
     async def run(self) -> None:
@@ -191,18 +208,22 @@ class World:
 
 async def _links(me: hello.LocalIdentity, directory: hello.Directory, member: Member) -> bool:
     """Returns whether `me` can open a control link to the member."""
+
     async def answer() -> None:
         await trio.lowlevel.wait_readable(port)
-        with (closing(TlsStream(port.accept()[0], member.me.server, server_side=True)) as stream,
-              suppress(RaftmftError, trio.BrokenResourceError)):
+        with (
+            closing(TlsStream(port.accept()[0], member.me.server, server_side=True)) as stream,
+            suppress(RaftmftError, trio.BrokenResourceError),
+        ):
             await hello.answer(member.me, stream, member.roster.directory)
 
     with socket.create_server(("127.0.0.1", 0)) as port:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(answer)
             with suppress(RaftmftError):
-                stream = await hello.dial(me, member.name, port.getsockname(), peer.CONTROL, directory,
-                                          timeout_s=GUARD_S)
+                stream = await hello.dial(
+                    me, member.name, port.getsockname(), peer.CONTROL, directory, timeout_s=GUARD_S
+                )
                 stream.close()
                 return True
     return False

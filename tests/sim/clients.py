@@ -66,8 +66,11 @@ class Clients:
 
     def _hosts(self) -> list[Member]:
         cluster = self.cluster
-        return [m for m in cluster.members.values()
-                if m.frontend is not None and (cluster.listed is None or m.name in cluster.listed)]
+        return [
+            m
+            for m in cluster.members.values()
+            if m.frontend is not None and (cluster.listed is None or m.name in cluster.listed)
+        ]
 
     def _key(self) -> int:
         """Any register, or the one that was just written: there a stale read would show."""
@@ -103,8 +106,10 @@ class Clients:
                 cluster.refused.add(identity)
             else:
                 self.history.append(Operation(key, True, number, called, returned, f"{who}@{member.name}"))
-            cluster.note(f"{who}@{member.name} writes {number} to {key}: "
-                         f"{result if isinstance(result, Outcome) else type(result).__name__}")
+            cluster.note(
+                f"{who}@{member.name} writes {number} to {key}: "
+                f"{result if isinstance(result, Outcome) else type(result).__name__}"
+            )
             then(returned != NEVER)
             if returned != NEVER and not self.stopped and cluster.rng.random() < ECHOES:
                 self._echo(key)
@@ -115,8 +120,15 @@ class Clients:
         if hosts := self.ready_hosts():
             self.read(self.cluster.rng.choice(hosts), "echo", lambda _: None, key)
 
-    def read(self, member: Member, who: str, then: Callable[[bool], None], key: int | None = None, *,
-             may_be_timed: bool = True) -> None:
+    def read(
+        self,
+        member: Member,
+        who: str,
+        then: Callable[[bool], None],
+        key: int | None = None,
+        *,
+        may_be_timed: bool = True,
+    ) -> None:
         """One read behind the barrier, of any register if no `key` is given; `then(answered)` at its end."""
         cluster = self.cluster
         assert member.frontend is not None

@@ -31,9 +31,19 @@ TICK_S = Timing().tick_s
 class Cluster(World):
     """`size` founders, and `joiners` more that may become members: `listed` says who shall be one."""
 
-    def __init__(self, seed: int, size: int = 3, *, loss: float = 0.02, repeat: float = 0.02,
-                 skip_barrier: bool = False, joiners: int = 0, timing: Timing | None = None,
-                 machine: type[MemoryState] | type[SqliteState] = MemoryState, is_leased: bool = False) -> None:
+    def __init__(
+        self,
+        seed: int,
+        size: int = 3,
+        *,
+        loss: float = 0.02,
+        repeat: float = 0.02,
+        skip_barrier: bool = False,
+        joiners: int = 0,
+        timing: Timing | None = None,
+        machine: type[MemoryState] | type[SqliteState] = MemoryState,
+        is_leased: bool = False,
+    ) -> None:
         super().__init__(seed)
         self.loss, self.repeat, self.skip_barrier = loss, repeat, skip_barrier
         self.late, self.late_by_s = 0.05, 0.4
@@ -168,7 +178,8 @@ class Cluster(World):
                 index, command = journal.configurations[-1]
                 last = decode(command)
             assert engine.configuration == last, (
-                f"{member.name} goes by {engine.configuration} and its log says {last} at entry {index}")
+                f"{member.name} goes by {engine.configuration} and its log says {last} at entry {index}"
+            )
             assert engine.commit_index() <= journal.last_index, f"{member.name} has committed what it has not"
 
     def leader(self) -> Member | None:
@@ -183,8 +194,9 @@ class Cluster(World):
             return False
         engine = leader.replica.engine
         wanted = Configuration(tuple(sorted(self.listed)))
-        is_reached = (self.voting.is_reached(engine.configuration, self.listed) if self.voting
-                      else engine.configuration == wanted)
+        is_reached = (
+            self.voting.is_reached(engine.configuration, self.listed) if self.voting else engine.configuration == wanted
+        )
         return engine.is_settled() and engine.has_quorum() and is_reached
 
     # --- a client of its own ------------------------------------------------------------------------------------------
@@ -199,8 +211,9 @@ class Cluster(World):
         self._attempt(member, member.life, envelope, timeout_s, retries, False)
         return identity
 
-    def _attempt(self, member: Member, life: int, envelope: Envelope, timeout_s: float, retries: int,
-                 maybe: bool) -> None:
+    def _attempt(
+        self, member: Member, life: int, envelope: Envelope, timeout_s: float, retries: int, maybe: bool
+    ) -> None:
         if member.life != life or member.replica is None:
             return
         identity = envelope.id
@@ -244,6 +257,7 @@ class Cluster(World):
     def settle(self) -> None:
         """Heals everything, and checks that all come to agree and that nothing acknowledged is missing."""
         from tests.sim import checks
+
         self.note("everything heals")
         self.heal()
         if self.listed is not None:
@@ -254,8 +268,10 @@ class Cluster(World):
         assert self.run(30.0, lambda: front.is_ready), "the healed cluster makes no progress"
         last: list[Outcome] = []
         self.proposed += 1
-        front.execute(self.make_state.write(0, self.proposed),
-                      lambda result, _: last.append(result) if isinstance(result, Outcome) else None)
+        front.execute(
+            self.make_state.write(0, self.proposed),
+            lambda result, _: last.append(result) if isinstance(result, Outcome) else None,
+        )
 
         def done() -> bool:
             return bool(last) and all(m.state.applied >= last[0].index for m in members)
@@ -271,5 +287,3 @@ class Cluster(World):
             gone = [name for name in self.names if name not in self.listed]
             self.cut = {frozenset((a, b)) for a in gone for b in self.names if a != b}
         return done
-
-

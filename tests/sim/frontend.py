@@ -85,7 +85,8 @@ class Frontend:
             del self._open[token]
             done(result, envelope.id)
             over = isinstance(result, EpochOver) or (
-                isinstance(result, Outcome) and result.rejection and result.rejection.code == Code.STALE_EPOCH)
+                isinstance(result, Outcome) and result.rejection and result.rejection.code == Code.STALE_EPOCH
+            )
             if over and numbers is self._numbers:
                 self._boot()
 
@@ -93,6 +94,7 @@ class Frontend:
 
     def _propose(self, envelope: Envelope, timeout_s: float, ended: Callable[[Outcome | RaftmftError], None]) -> None:
         """As RaftDriver.propose."""
+
         def notify() -> None:
             result = proposal.error if proposal.outcome is None else proposal.outcome
             assert result is not None
@@ -182,8 +184,9 @@ class Frontend:
                     self.member.later(PAUSE_S, lambda: self._begin_round(barriers))
 
             if barriers is self._timed_barriers:
-                self._propose(Envelope(NoOp()), ROUND_S,
-                              lambda result: ended(result.index if isinstance(result, Outcome) else 0))
+                self._propose(
+                    Envelope(NoOp()), ROUND_S, lambda result: ended(result.index if isinstance(result, Outcome) else 0)
+                )
             else:
                 self._ask_leader(ended)
 

@@ -91,8 +91,10 @@ class CheckedCluster(Cluster):
         pair = frozenset((source, target))
         if (link := self.links.get(pair)) is None:
             return False
-        self.after(self.rng.uniform(0.0001, 0.005),
-                   lambda: self._deliver(source, target, body) if self.links.get(pair) is link else None)
+        self.after(
+            self.rng.uniform(0.0001, 0.005),
+            lambda: self._deliver(source, target, body) if self.links.get(pair) is link else None,
+        )
         return True
 
     def unlink(self, host: Host) -> None:
@@ -128,8 +130,13 @@ class CheckedCluster(Cluster):
 
     def _greet(self, one: Host, other: Host) -> None:
         sides = ((one, other), (other, one))
-        verdicts = {host: Verdict(host.history.judge(peer.history.account(b""), host.record.sightings.get(peer.name)),
-                                  host.history.can_readmit(peer.name)) for host, peer in sides}
+        verdicts = {
+            host: Verdict(
+                host.history.judge(peer.history.account(b""), host.record.sightings.get(peer.name)),
+                host.history.can_readmit(peer.name),
+            )
+            for host, peer in sides
+        }
         for host, peer in sides:
             action = decide(verdicts[host].finding, verdicts[peer], has_quorum=host.replica.engine.has_quorum())
             host.actions.add(action)

@@ -48,7 +48,8 @@ class SimBoard:
         for key in range(KEYS):
             written = self._cluster.last_writes.get(key, 0)
             assert written <= self._member.state.applied or not self.may_read(key), (
-                f"the lease of {self._member.name} allows a stale read of register {key}, written at entry {written}")
+                f"the lease of {self._member.name} allows a stale read of register {key}, written at entry {written}"
+            )
 
     # --- LeaseHost ---------------------------------------------------------------------------------------------------
     def is_enabled(self) -> bool:

@@ -20,8 +20,13 @@ PATH = "journal"
 def promises(journal: Journal, covered: int) -> tuple[object, ...]:
     """Returns everything that a member with a state at `covered` must not forget."""
     entries = [journal.slice(index, index)[0] for index in range(covered + 1, journal.last_index + 1)]
-    return (journal.getCurrentTerm(), journal.getVotedForNodeId(), journal.term_at(covered), entries,
-            [command for _, command in journal.configurations[-1:]])
+    return (
+        journal.getCurrentTerm(),
+        journal.getVotedForNodeId(),
+        journal.term_at(covered),
+        entries,
+        [command for _, command in journal.configurations[-1:]],
+    )
 
 
 class LogDamage:

@@ -68,7 +68,6 @@ class MemoryMachine:
             self.registers[int(key)] = int(number)
         return outcome
 
-
     def save(self) -> bytes:
         """The whole state as bytes."""
         state = {name: value for name, value in self.__dict__.items() if name != "_on_entry"}
@@ -141,8 +140,10 @@ class SqliteState:
     @staticmethod
     def setup(names: Sequence[str]) -> list[c.Command]:
         """Makes the cluster and the registers."""
-        specs = tuple(c.MemberSpec(name, name, "127.0.0.1", 1000 + i, 2000 + i, 3000 + i, f"{i:064x}")
-                      for i, name in enumerate(names))
+        specs = tuple(
+            c.MemberSpec(name, name, "127.0.0.1", 1000 + i, 2000 + i, 3000 + i, f"{i:064x}")
+            for i, name in enumerate(names)
+        )
         bootstrap = c.Bootstrap("sim", "c0ffee", specs, "ssh-ed25519 AAAA host", b"sealed host", b"sealed ca")
         return [bootstrap, *(c.UserAdd(f"u{key}") for key in range(KEYS + 1))]
 
@@ -169,7 +170,7 @@ class SqliteState:
         """Becomes what `save` gave."""
         db = self.machine._db
         # Temporary triggers would point into the schema that `deserialize` frees. A node opens a new connection.
-        for name, in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
+        for (name,) in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
         load_image(db, data)
         self.machine._reload()

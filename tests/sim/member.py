@@ -107,8 +107,16 @@ class Member:
         founders = cluster.founders if self.name in cluster.founders else []
         self.snapshots.restore(journal.base_index, journal.last_index)
         self._watched = Watched(self, self.state)
-        self.replica = Replica(self.name, founders, journal, self._watched, timing=cluster.timing,
-                               rng=Random(cluster.rng.random()), wall_ms=self._wall_ms, snapshots=self.snapshots.held)
+        self.replica = Replica(
+            self.name,
+            founders,
+            journal,
+            self._watched,
+            timing=cluster.timing,
+            rng=Random(cluster.rng.random()),
+            wall_ms=self._wall_ms,
+            snapshots=self.snapshots.held,
+        )
         self.syncing, self._woken, self.stall_s = None, False, 0.0
         is_at_level_8 = cluster.rng.random() < cluster.level_8_share
         self.replica.reads.may_confirm_itself = lambda: is_at_level_8

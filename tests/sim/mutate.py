@@ -66,9 +66,13 @@ def patched_files(name: str) -> list[str]:
 
 def patch(name: str, tree: Path) -> None:
     """Breaks the files in `tree`. AssertionError if the patch does not fit any more."""
-    done = subprocess.run(["git", "apply", "--whitespace=nowarn", str(FOLDER / f"{name}.patch")], cwd=tree,
-                          capture_output=True, text=True,
-                          env={**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)})
+    done = subprocess.run(
+        ["git", "apply", "--whitespace=nowarn", str(FOLDER / f"{name}.patch")],
+        cwd=tree,
+        capture_output=True,
+        text=True,
+        env={**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)},
+    )
     assert done.returncode == 0, f"the mutant {name} does not fit the source any more: {done.stderr.strip()}"
 
 
@@ -82,8 +86,14 @@ def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
         apply(name, tree)
         command = [sys.executable, "-m", "tests.sim", "--seeds", str(seeds), "--seed", str(first)]
         command += [f"--{kind}" for kind in ("quiet", "leased", "non-voters") if f"Run: {kind}" in first_line(name)]
-        done = subprocess.run(command, cwd=tree, env={**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": str(tree)},
-                              capture_output=True, text=True, timeout=LIMIT_S)
+        done = subprocess.run(
+            command,
+            cwd=tree,
+            env={**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": str(tree)},
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+        )
     found = _FAILED.search(done.stdout)
     if found is None:
         assert "seeds held" in done.stdout, f"the mutant {name} does not run: {done.stderr[-2000:]}"
@@ -99,9 +109,14 @@ def _hunt_with_tests(name: str, test_file: str, started: float) -> Verdict:
         skip = shutil.ignore_patterns("__pycache__")
         shutil.copytree(ROOT / "tests", tree / "tests", ignore=skip, dirs_exist_ok=True)
         shutil.copy(ROOT / "setup.cfg", tree)
-        done = subprocess.run([sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", test_file], cwd=tree,
-                              env={**os.environ, "PYTHONPATH": str(tree)}, capture_output=True, text=True,
-                              timeout=LIMIT_S)
+        done = subprocess.run(
+            [sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", test_file],
+            cwd=tree,
+            env={**os.environ, "PYTHONPATH": str(tree)},
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+        )
     found = re.search(r"^FAILED \S+::(\S+)", done.stdout, re.MULTILINE)
     assert found or not done.returncode, f"the mutant {name} does not run: {done.stdout[-2000:]}"
     return Verdict(name, 0 if found else -1, found[1] if found else "", time.monotonic() - started)

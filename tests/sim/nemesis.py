@@ -31,16 +31,31 @@ class Nemesis:
         self.stopped = False
         patterns = self.patterns
         faults: dict[str, tuple[float, Callable[[], bool]]] = {
-            "kill": (3, lambda: self.crash(power=False)), "power": (3, lambda: self.crash(power=True)),
-            "blackout": (1, self.blackout), "clean stop": (1, self.clean_stop), "pause": (3, self.pause),
-            "partition": (2, self.partition), "one way": (2, self.one_way), "bridge": (2, self.bridge),
-            "isolate": (2, self.isolate), "storm": (2, self.storm), "molasses": (2, self.molasses),
-            "failing sync": (1, self.failing_sync), "stall": (2, self.stall), "link": (2, self.link),
-            "wipe": (1.5, self.wipe), "members": (4, self.change_members), "hand over": (1, self.hand_over),
-            "log damage": (1.5, LogDamage(patterns).at_start), "log rewrite": (1, LogDamage(patterns).while_running),
-            "clock": (1, self.clock), "expire": (2, self.expire),
-            "lonely leader": (3, patterns.lonely_leader), "leader hunt": (1.5, patterns.hunt_leaders),
-            "voter hunt": (3, patterns.hunt_voters), "two majorities": (1.5, lambda: TwoMajorities(patterns).begin()),
+            "kill": (3, lambda: self.crash(power=False)),
+            "power": (3, lambda: self.crash(power=True)),
+            "blackout": (1, self.blackout),
+            "clean stop": (1, self.clean_stop),
+            "pause": (3, self.pause),
+            "partition": (2, self.partition),
+            "one way": (2, self.one_way),
+            "bridge": (2, self.bridge),
+            "isolate": (2, self.isolate),
+            "storm": (2, self.storm),
+            "molasses": (2, self.molasses),
+            "failing sync": (1, self.failing_sync),
+            "stall": (2, self.stall),
+            "link": (2, self.link),
+            "wipe": (1.5, self.wipe),
+            "members": (4, self.change_members),
+            "hand over": (1, self.hand_over),
+            "log damage": (1.5, LogDamage(patterns).at_start),
+            "log rewrite": (1, LogDamage(patterns).while_running),
+            "clock": (1, self.clock),
+            "expire": (2, self.expire),
+            "lonely leader": (3, patterns.lonely_leader),
+            "leader hunt": (1.5, patterns.hunt_leaders),
+            "voter hunt": (3, patterns.hunt_voters),
+            "two majorities": (1.5, lambda: TwoMajorities(patterns).begin()),
             "old acks": (3, lambda: OldAcks(patterns).begin()),
         }
         # Swarm testing: some faults are left out, so that the others meet more often.
@@ -56,8 +71,12 @@ class Nemesis:
         if cluster.is_leased:
             leases = LeaseFaults(patterns)
             leases.drift()
-            self.faults |= {"drift": (2, leases.drift), "switch": (2, leases.switch),
-                            "abandoned holder": (3, leases.abandon_holder), "late grant": (3, leases.late_grant)}
+            self.faults |= {
+                "drift": (2, leases.drift),
+                "switch": (2, leases.switch),
+                "abandoned holder": (3, leases.abandon_holder),
+                "late grant": (3, leases.late_grant),
+            }
         elif len(cluster.founders) >= 5:
             self.faults["deposed pair"] = (4, patterns.deposed_pair)
 
@@ -199,8 +218,9 @@ class Nemesis:
         member = self._any()
         if member is None:
             return False
-        return self._for_a_while(self.patterns.around(member, self.rng.choice(("in", "out", "both"))),
-                                 f"isolation of {member.name}")
+        return self._for_a_while(
+            self.patterns.around(member, self.rng.choice(("in", "out", "both"))), f"isolation of {member.name}"
+        )
 
     def one_way(self) -> bool:
         """Some messages pass in one direction only."""

@@ -26,6 +26,7 @@ class Patterns:
     # --- steps -------------------------------------------------------------------------------------------------------
     def restart(self, member: Member, after_s: float, *, only_if_down: bool = False) -> None:
         """Starts it again, unless that happened already."""
+
         def start() -> None:
             if member.replica is None and not member.is_lost:
                 member.start()
@@ -38,7 +39,8 @@ class Patterns:
         """What an isolation of one member cuts: what comes "in", what goes "out", or "both"."""
         others = [name for name in self.cluster.names if name != member.name]
         return ({(member.name, other) for other in others} if way != "in" else set()) | (
-            {(other, member.name) for other in others} if way != "out" else set())
+            {(other, member.name) for other in others} if way != "out" else set()
+        )
 
     def want(self, names: set[str]) -> bool:
         """Lists other members; those that never ran begin to."""
@@ -84,8 +86,11 @@ class Patterns:
             return False
         engine = leader.replica.engine
         successor = engine.hand_over()
-        friends = [member for member in self.clients.ready_hosts()
-                   if member.name in engine.configuration.voters and member.name not in (leader.name, successor)]
+        friends = [
+            member
+            for member in self.clients.ready_hosts()
+            if member.name in engine.configuration.voters and member.name not in (leader.name, successor)
+        ]
         if successor is None or not friends:
             return False
         pair = [leader, self.rng.choice(friends)]

@@ -48,9 +48,12 @@ def _play(cluster: Cluster, clients: Clients, taste: Random, seconds: float) -> 
     cluster.run(3.0)
     before, began = _highest_term(cluster), cluster.now
     shapes: dict[str, Callable[[], None]] = {
-        "deaf, mute or both": lambda: _isolate(cluster, taste), "bridge": lambda: _bridge(cluster, taste),
+        "deaf, mute or both": lambda: _isolate(cluster, taste),
+        "bridge": lambda: _bridge(cluster, taste),
         "one way around a majority": lambda: _one_way(cluster, taste),
-        "comes and goes": lambda: _wander(cluster, taste), "sleeps and wakes": lambda: _sleep(cluster, taste)}
+        "comes and goes": lambda: _wander(cluster, taste),
+        "sleeps and wakes": lambda: _sleep(cluster, taste),
+    }
     name = taste.choice(sorted(shapes))
     cluster.note(name)
     shapes[name]()
@@ -76,7 +79,8 @@ def _highest_term(cluster: Cluster) -> int:
 def _around(cluster: Cluster, name: str, way: str) -> set[tuple[str, str]]:
     others = [other for other in cluster.names if other != name]
     return ({(name, other) for other in others} if way != "deaf" else set()) | (
-        {(other, name) for other in others} if way != "mute" else set())
+        {(other, name) for other in others} if way != "mute" else set()
+    )
 
 
 def _isolate(cluster: Cluster, taste: Random) -> None:
@@ -94,8 +98,9 @@ def _bridge(cluster: Cluster, taste: Random) -> None:
 def _one_way(cluster: Cluster, taste: Random) -> None:
     names = cluster.names
     majority = set(taste.sample(names, len(names) // 2 + 1))
-    cluster.cut_ways = {(a, b) for a in names for b in names
-                        if a != b and not {a, b} <= majority and taste.random() < 0.5}
+    cluster.cut_ways = {
+        (a, b) for a in names for b in names if a != b and not {a, b} <= majority and taste.random() < 0.5
+    }
     cluster.note(f"one-way cuts around {sorted(majority)}: {sorted(cluster.cut_ways)}")
 
 

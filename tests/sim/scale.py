@@ -143,8 +143,11 @@ def main() -> None:
         for sessions in (1, 8):
             for size in (3, 9, 15, 64):
                 cost = upload_cost(size, sessions, barriers=barriers)
-                print(f"{size:7} {sessions:8} {barriers:8} {cost.total:8.1f} {cost.leader:8.1f} "
-                      f"{cost.idlest_follower:8.1f} {cost.uploads:8}", flush=True)
+                print(
+                    f"{size:7} {sessions:8} {barriers:8} {cost.total:8.1f} {cost.leader:8.1f} "
+                    f"{cost.idlest_follower:8.1f} {cost.uploads:8}",
+                    flush=True,
+                )
 
 
 if __name__ == "__main__":

@@ -21,9 +21,15 @@ from tests.sim.voters import Voting
 
 SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
 MAX_SECONDS = 240.0
-SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
-         (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10,
-         (voters, "CAUGHT_UP_ENTRIES"): 5, (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet])}
+SMALL = {
+    (outcome_cache, "MAX_KEPT"): 16,
+    (journal, "SEGMENT_BYTES"): 4 << 10,
+    (journal, "MEMORY_BYTES"): 16 << 10,
+    (compaction, "SNAPSHOT_ENTRIES"): 60,
+    (compaction, "KEEP_BYTES"): 4 << 10,
+    (voters, "CAUGHT_UP_ENTRIES"): 5,
+    (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet]),
+}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """
@@ -62,8 +68,14 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     real = taste.random() < 0.25
     narrow = taste.random() < 0.3  # elections collide more often
     timing = Timing(tick_s=taste.choice((0.02, 0.05)), election_max_s=0.6 if narrow else 1.0)
-    cluster = Cluster(seed, taste.choice((3, 3, 5)), joiners=taste.choice((1, 2)), timing=timing,
-                      machine=SqliteState if real else MemoryState, is_leased=is_leased(seed))
+    cluster = Cluster(
+        seed,
+        taste.choice((3, 3, 5)),
+        joiners=taste.choice((1, 2)),
+        timing=timing,
+        machine=SqliteState if real else MemoryState,
+        is_leased=is_leased(seed),
+    )
     cluster.verbose, cluster.confirms_late = verbose, seed % 5 == 1
     cluster.is_paced = seed % 7 in (3, 4)
     if has_non_voters(seed):
@@ -108,7 +120,8 @@ def _play(cluster: Cluster, clients: Clients, nemesis: Nemesis, seconds: float) 
     cluster.run(MAX_SECONDS - seconds, lambda: clients.writes >= COMMANDS and nemesis.done.total() >= FAULTS)
     nemesis.stopped = True
     assert clients.writes >= COMMANDS and nemesis.done.total() >= FAULTS, (
-        f"too little happened: {clients.writes} commands, {nemesis.done.total()} faults")
+        f"too little happened: {clients.writes} commands, {nemesis.done.total()} faults"
+    )
     cluster.heal()
     cluster.run(8.0)
     clients.stopped = True
@@ -120,5 +133,8 @@ def _play(cluster: Cluster, clients: Clients, nemesis: Nemesis, seconds: float) 
 def uncovered(reports: list[Report]) -> list[str]:
     """What fewer than LEAST_SHARE of the seeds have seen."""
     expected = dict.fromkeys(COVERED, reports) | {"demotions": [one for one in reports if has_non_voters(one.seed)]}
-    return [f"{what}: in {seen} of {len(among)} seeds only" for what, among in expected.items()
-            if (seen := sum(bool(report.coverage[what]) for report in among)) < LEAST_SHARE * len(among)]
+    return [
+        f"{what}: in {seen} of {len(among)} seeds only"
+        for what, among in expected.items()
+        if (seen := sum(bool(report.coverage[what]) for report in among)) < LEAST_SHARE * len(among)
+    ]

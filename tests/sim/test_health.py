@@ -124,7 +124,12 @@ def test_any_majority_that_was_judged_as_working_for_15_s_commits_without_the_ot
             observer, *faulty = rng.sample(cluster.running(), majority)
             for number, host in enumerate(faulty):
                 host.sync_s, cluster.losses[host.name] = (
-                    (HUNG, 0.0), (3.0, 0.0), (0.0, 1.0), (0.3, 0.1), (0.0, rng.uniform(0.05, 0.9)))[(seed + number) % 5]
+                    (HUNG, 0.0),
+                    (3.0, 0.0),
+                    (0.0, 1.0),
+                    (0.3, 0.1),
+                    (0.0, rng.uniform(0.05, 0.9)),
+                )[(seed + number) % 5]
             if rng.random() < 0.3:
                 cluster.join()
             working = set(cluster.names)

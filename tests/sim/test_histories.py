@@ -29,7 +29,7 @@ def sim(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
 def split(sim: CheckedCluster) -> tuple[list[Host], list[Host]]:
     """Returns the largest minority, which has the leader, and the other members."""
     hosts = sorted(sim.running(), key=lambda host: host is not sim.leader())
-    return hosts[:len(hosts) // 2], hosts[len(hosts) // 2:]
+    return hosts[: len(hosts) // 2], hosts[len(hosts) // 2 :]
 
 
 def restart(hosts: list[Host]) -> None:
@@ -83,8 +83,9 @@ def test_a_cluster_that_is_reverted_as_a_whole_continues(sim: CheckedCluster) ->
 
 @pytest.mark.parametrize("others_restart", [False, True])
 @pytest.mark.parametrize("snapshot", ["stopped", "running", "memory"])
-def test_a_reverted_minority_rejoins_and_nothing_is_lost(sim: CheckedCluster, snapshot: str,
-                                                         others_restart: bool) -> None:
+def test_a_reverted_minority_rejoins_and_nothing_is_lost(
+    sim: CheckedCluster, snapshot: str, others_restart: bool
+) -> None:
     reverted, others = split(sim)
     images = {host: host.image() for host in reverted}
     if snapshot == "stopped":
@@ -128,8 +129,9 @@ def test_a_reverted_majority_keeps_its_logs_and_elects_nobody(sim: CheckedCluste
 
 @pytest.mark.parametrize("elections", [(1, 1), (3, 1), (1, 3)], ids=["equal terms", "lower term", "higher term"])
 @pytest.mark.parametrize("commands", [(5, 20), (20, 5), (5, 400), (400, 5)], ids=str)
-def test_the_sides_of_a_fork_never_connect(sim: CheckedCluster, elections: tuple[int, int],
-                                           commands: tuple[int, int]) -> None:
+def test_the_sides_of_a_fork_never_connect(
+    sim: CheckedCluster, elections: tuple[int, int], commands: tuple[int, int]
+) -> None:
     def continue_history(hosts: list[Host], side: int) -> None:
         for _ in range(elections[side]):
             restart(hosts)

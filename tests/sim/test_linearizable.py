@@ -64,7 +64,7 @@ def _by_trying_all(history: list[Operation]) -> bool:
     for chosen in range(1 << len(doubtful)):
         happened = certain + [op for at, op in enumerate(doubtful) if chosen >> at & 1]
         for order in permutations(happened):
-            if any(later.returned < op.called for at, op in enumerate(order) for later in order[at + 1:]):
+            if any(later.returned < op.called for at, op in enumerate(order) for later in order[at + 1 :]):
                 continue
             value, fits = 0, True
             for op in order:

@@ -55,19 +55,30 @@ def test_faults_that_spare_a_majority_cause_few_elections() -> None:
 def test_a_seed_gives_the_same_run_in_every_process() -> None:
     """Whatever the hash seed, and however slow the machine: nothing may hang on the order of a set or on real time."""
     report = run_whole_seed(5)
-    code = ("import itertools, time; time.perf_counter = itertools.count().__next__;"  # a second each time one looks
-            "from tests.sim.seeds import run_seed; r = run_seed(5); print(r.fingerprint, r.commands, r.failure)")
+    code = (
+        "import itertools, time; time.perf_counter = itertools.count().__next__;"  # a second each time one looks
+        "from tests.sim.seeds import run_seed; r = run_seed(5); print(r.fingerprint, r.commands, r.failure)"
+    )
     for hash_seed in scaled(["1"], ["1", "2"]):
-        out = subprocess.run([sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}, cwd=ROOT,
-                             capture_output=True, text=True, check=True, timeout=240).stdout
+        out = subprocess.run(
+            [sys.executable, "-c", code],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            check=True,
+            timeout=240,
+        ).stdout
         assert out.strip() == f"{report.fingerprint} {report.commands} {report.failure}".strip()
 
 
 @pytest.mark.slow
 def test_a_failing_seed_is_shown_with_its_last_events() -> None:
     """The script, with disks that never sync."""
-    code = ("import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '0'];"
-            "from tests.sim.__main__ import main; sys.exit(main())")
+    code = (
+        "import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '0'];"
+        "from tests.sim.__main__ import main; sys.exit(main())"
+    )
     ended = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=240)
     assert ended.returncode == 1, ended.stderr
     for text in ("seed 0 failed", "loses power", "./scripts/sim --seed 0"):

@@ -53,7 +53,8 @@ def test_a_read_costs_the_leader_of_nine_one_request_and_one_reply() -> None:
         cluster.run(0.5)
         for member in cluster.members.values():
             member.on_leave = lambda out, name=member.name: (
-                handled.append(decode(out.body)) if leader.name in (name, out.member) else None)
+                handled.append(decode(out.body)) if leader.name in (name, out.member) else None
+            )
         for member in cluster.members.values():
             if member is not leader and member.frontend is not None:
                 member.frontend.read(0, values.append, may_be_timed=False)

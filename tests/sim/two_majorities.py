@@ -57,8 +57,12 @@ class TwoMajorities:
 
         def all_know() -> bool:
             hosts = [cluster.members[name].replica for name in sorted(four)]
-            return all(r is not None and fifth in r.engine.configuration.learners
-                       and r.engine.commit_index() >= r.journal.configurations[-1][0] for r in hosts)
+            return all(
+                r is not None
+                and fifth in r.engine.configuration.learners
+                and r.engine.commit_index() >= r.journal.configurations[-1][0]
+                for r in hosts
+            )
 
         self._when(all_know, lambda: self._let_vote(four, fifth, leader))
         cluster.after(2 * PATIENCE_S, self._over)
@@ -70,8 +74,11 @@ class TwoMajorities:
         def ticked(member: Member) -> None:
             if cluster.now >= until:
                 cluster.on_tick = None
-            elif member is leader and member.replica is not None and (
-                    fifth in member.replica.engine.configuration.voters):
+            elif (
+                member is leader
+                and member.replica is not None
+                and (fifth in member.replica.engine.configuration.voters)
+            ):
                 # Before a word of it has left.
                 self._apart({leader.name, fifth}, four - {leader.name})
                 three = sorted(four - {leader.name})

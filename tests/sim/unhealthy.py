@@ -59,12 +59,18 @@ class Host(Member):
         times = self._meter.sample(self._last_sync, max(self.replica.persisting_s, now - self._probe_began_s))
         if self._meter.is_probe_due(now):
             self._probe_began_s = min(self._probe_began_s, now)
-        work = Work(times, has_leader=engine.has_quorum(), pause_ms=self._pauses.sample(now - due_s),
-                    gaps=self._gaps.sample(engine.term(), engine.heard_leader_at,
-                                           max(now - due_s, self.assessment.pause_s), now))
+        work = Work(
+            times,
+            has_leader=engine.has_quorum(),
+            pause_ms=self._pauses.sample(now - due_s),
+            gaps=self._gaps.sample(
+                engine.term(), engine.heard_leader_at, max(now - due_s, self.assessment.pause_s), now
+            ),
+        )
         self._gossip.set_load(Load(applied_index=self.state.applied, work=work))
-        self.assessment = self._judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now,
-                                             engine.leader())
+        self.assessment = self._judge.assess(
+            self._gossip.view(), engine.configuration.voters, engine.contacts(), now, engine.leader()
+        )
         self.cluster.ever_avoided |= self.assessment.avoided
         apply_health(self.replica, self.assessment)
         self.later(SAMPLE_S, partial(self._sample, now + SAMPLE_S))
@@ -158,7 +164,11 @@ def judged_cluster(seed: int, size: int = 3, *, is_idle: bool = False) -> Iterat
         cluster.run(5.0)
         yield cluster
         cluster.heal()
-        assert cluster.run(40.0, lambda: all(
-            sum(health.is_working for health in host.assessment.members.values()) == len(cluster.running())
-            for host in cluster.running())), "a member is not judged as working after the faults have ended"
+        assert cluster.run(
+            40.0,
+            lambda: all(
+                sum(health.is_working for health in host.assessment.members.values()) == len(cluster.running())
+                for host in cluster.running()
+            ),
+        ), "a member is not judged as working after the faults have ended"
         cluster.settle()

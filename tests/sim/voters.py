@@ -29,8 +29,9 @@ class Voting:
 
     def is_reached(self, configuration: Configuration, listed: set[str]) -> bool:
         """Whether exactly the listed hosts are members, and as many vote as the limit allows."""
-        return ({*configuration.voters, *configuration.learners} == listed
-                and len(configuration.voters) == min(len(listed), self.limit or len(listed)))
+        return {*configuration.voters, *configuration.learners} == listed and len(configuration.voters) == min(
+            len(listed), self.limit or len(listed)
+        )
 
     def change(self) -> bool:
         """Another limit is set, and two members get another zone or mode."""
@@ -75,7 +76,8 @@ class VoterDuties:
         if (promoted := self._cluster.members[name].replica) is not None:
             assert promoted.journal.last_index >= self._old_commit - voters.CAUGHT_UP_ENTRIES, (
                 f"{name} is promoted at entry {promoted.journal.last_index}, before it has caught up with "
-                f"{self._old_commit}")
+                f"{self._old_commit}"
+            )
 
     def _check_commit(self) -> None:
         """What this leader has just committed must be in the logs of a majority of the voters."""
@@ -90,6 +92,7 @@ class VoterDuties:
             return other is None or other.journal.base_index >= index or other.journal.term_at(index) == term
 
         # The latest configuration may have been appended after the commit.
-        assert any(2 * sum(map(may_have_it, one.voters)) > len(one.voters)
-                   for one in (engine.configuration, engine.configuration_at(index))), (
-            f"entry {index} is committed without a majority of the voters {engine.configuration.voters}")
+        assert any(
+            2 * sum(map(may_have_it, one.voters)) > len(one.voters)
+            for one in (engine.configuration, engine.configuration_at(index))
+        ), f"entry {index} is committed without a majority of the voters {engine.configuration.voters}"

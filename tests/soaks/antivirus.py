@@ -59,10 +59,13 @@ def scanner(root: Path) -> Iterator[int]:
     (root / "c-icap.conf").write_text(C_ICAP.format(port=port, root=root, modules=modules))
     env = {"LD_LIBRARY_PATH": f"{modules.parent}:{root}/lib/{modules.parent.name}", "CVD_CERTS_DIR": str(root)}
     with ExitStack() as stack:
-        for words, is_up in ((("usr/sbin/clamd", "-F", "-c", "clamd.conf"), (root / "clamd.sock").exists),
-                             (("usr/bin/c-icap", "-N", "-f", "c-icap.conf"), lambda: listens(port))):
-            process = stack.enter_context(subprocess.Popen(words, env=env, cwd=root, stdout=subprocess.DEVNULL,
-                                                           start_new_session=True))
+        for words, is_up in (
+            (("usr/sbin/clamd", "-F", "-c", "clamd.conf"), (root / "clamd.sock").exists),
+            (("usr/bin/c-icap", "-N", "-f", "c-icap.conf"), lambda: listens(port)),
+        ):
+            process = stack.enter_context(
+                subprocess.Popen(words, env=env, cwd=root, stdout=subprocess.DEVNULL, start_new_session=True)
+            )
             stack.callback(os.killpg, process.pid, signal.SIGKILL)
             wait_for(words[0], is_up)
         yield port

@@ -66,17 +66,32 @@ def rabbitmq(root: Path) -> Iterator[tuple[int, int]]:
     CA.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(root / "tls.pem")
     (root / "rabbit.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{plain}\nlisteners.ssl.1 = 127.0.0.1:{tls}\ndefault_pass = {PASSWORD}\n"
-        f"ssl_options.certfile = {root}/tls.pem\nssl_options.keyfile = {root}/tls.pem\n")
-    own = {"NODENAME": "trial@localhost", "CONFIG_FILE": root / "rabbit.conf", "MNESIA_BASE": root / "data",
-           "LOG_BASE": root, "ENABLED_PLUGINS_FILE": root / "plugins", "DIST_PORT": peers,
-           "SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}"}
-    env = {"PATH": f"{root}/usr/lib/erlang/bin:/usr/bin:/bin", "HOME": str(root), "ERL_EPMD_ADDRESS": "127.0.0.1",
-           "ERL_EPMD_PORT": str(mapper), **{f"RABBITMQ_{name}": str(value) for name, value in own.items()}}
+        f"ssl_options.certfile = {root}/tls.pem\nssl_options.keyfile = {root}/tls.pem\n"
+    )
+    own = {
+        "NODENAME": "trial@localhost",
+        "CONFIG_FILE": root / "rabbit.conf",
+        "MNESIA_BASE": root / "data",
+        "LOG_BASE": root,
+        "ENABLED_PLUGINS_FILE": root / "plugins",
+        "DIST_PORT": peers,
+        "SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+    }
+    env = {
+        "PATH": f"{root}/usr/lib/erlang/bin:/usr/bin:/bin",
+        "HOME": str(root),
+        "ERL_EPMD_ADDRESS": "127.0.0.1",
+        "ERL_EPMD_PORT": str(mapper),
+        **{f"RABBITMQ_{name}": str(value) for name, value in own.items()},
+    }
     with ExitStack() as stack:
         log = stack.enter_context((root / "out").open("w"))
         for program in ("erlang/erts-*/bin/epmd", "rabbitmq/lib/*/sbin/rabbitmq-server"):
-            process = stack.enter_context(subprocess.Popen([next(root.glob(f"usr/lib/{program}"))], env=env, cwd=root,
-                                                           stdout=log, start_new_session=True))
+            process = stack.enter_context(
+                subprocess.Popen(
+                    [next(root.glob(f"usr/lib/{program}"))], env=env, cwd=root, stdout=log, start_new_session=True
+                )
+            )
             stack.callback(os.killpg, process.pid, signal.SIGKILL)
         wait_for("RabbitMQ", lambda: "completed with" in (root / "out").read_text(), 60)
         yield plain, tls
@@ -94,8 +109,13 @@ async def take_all(port: int) -> list[str]:
 
 
 def try_amqp(plain: int, tls: int) -> None:
-    options = {"server": f"127.0.0.1:{plain}", "user": "guest", "password": PASSWORD, "tls": "no",
-               "routing_key": "files"}
+    options = {
+        "server": f"127.0.0.1:{plain}",
+        "user": "guest",
+        "password": PASSWORD,
+        "tls": "no",
+        "routing_key": "files",
+    }
     secure = options | {"server": f"127.0.0.1:{tls}", "tls": "yes"}
     asyncio.run(take_all(plain))
     publish_all("amqp", options)

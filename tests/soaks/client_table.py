@@ -36,17 +36,22 @@ def main() -> int:
     files = [f"tests/e2e/clients/test_{name}.py" for name in MODULES]
     with tempfile.TemporaryDirectory() as folder:
         report = Path(folder) / "report.xml"
-        done = subprocess.run([sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", *files],
-                              stdout=sys.stderr, timeout=LONG_LIMIT_S if is_long else LIMIT_S, check=False,
-                              env={**os.environ, tiers.SOAK_VARIABLE: "full",
-                                   **({"RAFTMFT_LONG": "1"} if is_long else {})})
+        done = subprocess.run(
+            [sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", *files],
+            stdout=sys.stderr,
+            timeout=LONG_LIMIT_S if is_long else LIMIT_S,
+            check=False,
+            env={**os.environ, tiers.SOAK_VARIABLE: "full", **({"RAFTMFT_LONG": "1"} if is_long else {})},
+        )
         cells = {case.get("name", ""): outcome(case) for case in ElementTree.parse(report).iter("testcase")}
     scenarios = [scenario.__name__ for scenario in SCENARIOS]
     print("| client | " + " | ".join(scenarios) + " |")
     print("|---" * (len(scenarios) + 1) + "|")
     for client in (*CLIENTS, *LIBRARIES):
-        row = [client.lacks(*verbs) or cells.pop(f"test_client[{client.name}-{scenario.__name__}]", "not run")
-               for scenario, verbs in SCENARIOS.items()]
+        row = [
+            client.lacks(*verbs) or cells.pop(f"test_client[{client.name}-{scenario.__name__}]", "not run")
+            for scenario, verbs in SCENARIOS.items()
+        ]
         print(f"| {client.name} | " + " | ".join(row) + " |")
     print("\n| and | |\n|---|---|")
     for name, cell in cells.items():

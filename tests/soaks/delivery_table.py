@@ -21,10 +21,15 @@ def _direct(destination: str, is_cut: bool) -> Callable[[Cell], bool]:
 
 
 COLUMNS: dict[str, Callable[[Cell], bool]] = {
-    "Home": _direct("home", False), "Drop box": _direct("drop-box", False), "Overwrite": _direct("existing", False),
+    "Home": _direct("home", False),
+    "Drop box": _direct("drop-box", False),
+    "Overwrite": _direct("existing", False),
     "Proxy": lambda cell: cell.has_proxy and not cell.is_cut,
-    "Home, cut": _direct("home", True), "Drop box, cut": _direct("drop-box", True),
-    "Overwrite, cut": _direct("existing", True), "Proxy, cut": lambda cell: cell.has_proxy and cell.is_cut}
+    "Home, cut": _direct("home", True),
+    "Drop box, cut": _direct("drop-box", True),
+    "Overwrite, cut": _direct("existing", True),
+    "Proxy, cut": lambda cell: cell.has_proxy and cell.is_cut,
+}
 HEADER = "| Client | Protocol | " + " | ".join(COLUMNS) + " |"
 READERS_HEADER = "| Reader | Protocol | " + " | ".join(map(str.capitalize, reader_matrix.READ_SITUATIONS)) + " |"
 
@@ -50,8 +55,10 @@ def render_readers(results: dict[str, str]) -> str:
     names_by_row: dict[tuple[str, ...], list[str]] = {}
     for reader in READERS:
         if cells := [cell for cell in reader_matrix.CELLS if cell.client is reader and str(cell) in results]:
-            entries = [_entry({results[str(cell)] for cell in cells if cell.situation == situation})
-                       for situation in reader_matrix.READ_SITUATIONS]
+            entries = [
+                _entry({results[str(cell)] for cell in cells if cell.situation == situation})
+                for situation in reader_matrix.READ_SITUATIONS
+            ]
             names_by_row.setdefault((reader.protocol, *entries), []).append(reader.name)
     return _table(READERS_HEADER, dict(sorted(names_by_row.items())))
 

@@ -45,7 +45,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
         os.environ[VARIABLE] = forked._ENVIRONMENT[VARIABLE] = str(os.getpid())  # the fork servers stumble too
         hook = Path(sysconfig.get_path("purelib")) / f"stumble-{os.getpid()}.pth"  # sorts after the project's own path
-        hook.write_text(f"import os; os.environ.get({VARIABLE!r}) == '{os.getpid()}' and "
-                        "__import__('tests.soaks.hiccups').soaks.hiccups.begin()\n")
+        hook.write_text(
+            f"import os; os.environ.get({VARIABLE!r}) == '{os.getpid()}' and "
+            "__import__('tests.soaks.hiccups').soaks.hiccups.begin()\n"
+        )
         config.add_cleanup(hook.unlink)
         begin()

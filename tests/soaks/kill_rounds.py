@@ -48,8 +48,13 @@ class Uploader(threading.Thread):
         with tempfile.TemporaryFile() as commands:
             commands.write(batch.encode())
             commands.seek(0)
-            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                                      env=os.environ | OPENSSH_ALLOCATOR)
+            client = subprocess.Popen(
+                self._command,
+                stdin=commands,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env=os.environ | OPENSSH_ALLOCATOR,
+            )
         self._client = client
         assert client.stdout
         echoed = 0
@@ -103,8 +108,11 @@ def missing(cluster: Cluster, node: str, uploaders: list[Uploader], back: Path) 
     """The acknowledged files that are missing or differ, as read through `node`."""
     lost = []
     back.mkdir(parents=True)
-    copies = [(uploader, file, back / f"{uploader.folder.replace('/', '_')}_{file.name}")
-              for uploader in uploaders for file in uploader.acknowledged]
+    copies = [
+        (uploader, file, back / f"{uploader.folder.replace('/', '_')}_{file.name}")
+        for uploader in uploaders
+        for file in uploader.acknowledged
+    ]
     cluster.sftp(node, "".join(f"-get {u.folder}/{file.name} {copy}\n" for u, file, copy in copies), timeout_s=120)
     for uploader, file, copy in copies:
         if not copy.exists() or copy.read_bytes() != file.read_bytes():
@@ -142,8 +150,9 @@ def run_round(cluster: Cluster, kind: str, seed: int, folder: Path) -> Found:
     back = folder / f"back {here}".replace(" ", "_")
     lost = [name for node in cluster.names for name in missing(cluster, node, uploaders, back / node)]
     shutil.rmtree(back)
-    return Found(sum(len(u.acknowledged) for u in uploaders),
-                 sum(len(u.acknowledged) < len(u.files) for u in uploaders), lost)
+    return Found(
+        sum(len(u.acknowledged) for u in uploaders), sum(len(u.acknowledged) < len(u.files) for u in uploaders), lost
+    )
 
 
 def _enough(uploaders: list[Uploader], target: int) -> bool:
@@ -166,8 +175,11 @@ def main() -> int:
             for seed in range(options.seed, options.seed + options.rounds):
                 for kind in KINDS if options.kind == "every" else (options.kind,):
                     found = run_round(cluster, kind, seed, Path(folder))
-                    print(f"seed {seed}, {kind}: {found.acknowledged} acknowledged files, {found.interrupted} clients "
-                          f"interrupted, {len(found.lost)} lost", flush=True)
+                    print(
+                        f"seed {seed}, {kind}: {found.acknowledged} acknowledged files, {found.interrupted} clients "
+                        f"interrupted, {len(found.lost)} lost",
+                        flush=True,
+                    )
                     if found.lost:
                         print(f"lost: {found.lost[:5]}")
                         return 1

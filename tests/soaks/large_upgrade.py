@@ -48,8 +48,10 @@ class Partner:
             (self.local / "sent").write_bytes(content)
             with self.in_round:
                 began = time.monotonic()
-                self.cluster.sftp(self.node, f"lcd {self.local}\nput sent {name}\nget {path_of(read)} received\n"
-                                             f"rm {path_of(deleted)}\n")
+                self.cluster.sftp(
+                    self.node,
+                    f"lcd {self.local}\nput sent {name}\nget {path_of(read)} received\nrm {path_of(deleted)}\n",
+                )
                 self.longest_s = max(self.longest_s, time.monotonic() - began)
             assert (self.local / "received").read_bytes() == content_of(read, FILE_BYTES)
             self.uploaded[name] = content
@@ -135,8 +137,7 @@ def run(cluster, files, seed):
     encryption_bytes = aligned(ENCRYPTION_BYTES) * len(partner.uploaded)
     for name in cluster.names:
         partner.check_uploads(name)
-        site.wait("the deletions",
-                  lambda name=name: overhead(name) == overhead_before + encryption_bytes)
+        site.wait("the deletions", lambda name=name: overhead(name) == overhead_before + encryption_bytes)
     report("every member has one chunk for each file")
     command(site, "check", "sync")
     assert not [log.name for log in cluster.folder.glob("*.log") if "Traceback" in log.read_text()]

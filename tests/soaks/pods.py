@@ -25,7 +25,9 @@ from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.machines import LET_GO, Machines
 
 HOSTS_BYTES = 2048
-_POD = LET_GO + """
+_POD = (
+    LET_GO
+    + """
 for file in hosts nsswitch.conf host.conf; do mount --bind "$1/$file" "/etc/$file"; done
 mount --bind "$1/$2" /mnt
 mount -o remount,bind,ro /
@@ -34,6 +36,7 @@ hostname "$2"
 shift 2
 exec setpriv --bounding-set -all --no-new-privs --pdeathsig KILL "$@" node --auto --data-dir /mnt/member
 """
+)
 
 
 class Pods:
@@ -54,12 +57,42 @@ class Pods:
             host.data_dir.parent.mkdir(exist_ok=True)
             namespace, address = self._machines.wire(f"pod{number}", number)
             with open(host.log, "ab") as log:
-                self.running[ordinal] = subprocess.Popen(
-                    ["ip", "netns", "exec", namespace, "unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child",
-                     "--mount-proc", "bash", "-c", _POD, "pod", str(self.folder), host.name, *RAFTMFT],
-                    stderr=log, start_new_session=True, env=os.environ | {
-                        "RAFTMFT_PEERS": "members.test", "RAFTMFT_JOIN_SECRET": self._secret, "TMPDIR": "/dev/shm",
-                        "RAFTMFT_SET_WORKERS": "1", "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0"}), namespace, address
+                self.running[ordinal] = (
+                    subprocess.Popen(
+                        [
+                            "ip",
+                            "netns",
+                            "exec",
+                            namespace,
+                            "unshare",
+                            "--mount",
+                            "--uts",
+                            "--pid",
+                            "--fork",
+                            "--kill-child",
+                            "--mount-proc",
+                            "bash",
+                            "-c",
+                            _POD,
+                            "pod",
+                            str(self.folder),
+                            host.name,
+                            *RAFTMFT,
+                        ],
+                        stderr=log,
+                        start_new_session=True,
+                        env=os.environ
+                        | {
+                            "RAFTMFT_PEERS": "members.test",
+                            "RAFTMFT_JOIN_SECRET": self._secret,
+                            "TMPDIR": "/dev/shm",
+                            "RAFTMFT_SET_WORKERS": "1",
+                            "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0",
+                        },
+                    ),
+                    namespace,
+                    address,
+                )
             self._publish()
 
     def end(self, ordinal: int, number: int | None = signal.SIGKILL) -> int:
@@ -67,8 +100,9 @@ class Pods:
         process = self.running[ordinal][0]
         if number is not None and process.poll() is None:
             children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
-            for pid in wait_for("its first process", lambda: children.read_text() or (
-                    "" if process_is_alive(process.pid) else " ")).split():
+            for pid in wait_for(
+                "its first process", lambda: children.read_text() or ("" if process_is_alive(process.pid) else " ")
+            ).split():
                 os.kill(int(pid), number)
         code = process.wait(60)
         del self.running[ordinal]
@@ -77,8 +111,9 @@ class Pods:
 
     def inside(self, ordinal: int, *words: str, input: bytes = b"") -> bytes:
         """What a command in its network prints."""
-        done = subprocess.run(["ip", "netns", "exec", self.running[ordinal][1], *words], capture_output=True,
-                              input=input, timeout=60)
+        done = subprocess.run(
+            ["ip", "netns", "exec", self.running[ordinal][1], *words], capture_output=True, input=input, timeout=60
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -98,8 +133,11 @@ class Pods:
         self.hosts.settle(*(self[ordinal] for ordinal in self.running))
 
     def _publish(self) -> None:
-        lines = [f"{address} {name}" for ordinal, (_, _, address) in self.running.items()
-                 for name in (f"files-{ordinal}.members.test", "members.test")]
+        lines = [
+            f"{address} {name}"
+            for ordinal, (_, _, address) in self.running.items()
+            for name in (f"files-{ordinal}.members.test", "members.test")
+        ]
         with open(self.folder / "hosts", "r+") as file:  # it is mounted, and never to be seen empty
             file.write("\n".join(lines).ljust(HOSTS_BYTES, "\n"))
 

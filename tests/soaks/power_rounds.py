@@ -92,8 +92,11 @@ def plan(folder: str, contents: Contents, rng: random.Random) -> list[Step]:
 
     while len(steps) < OPERATIONS:
         files = [path for path, digest in tree.items() if digest is not None]
-        empty = [path for path, digest in tree.items()
-                 if digest is None and not any(other.startswith(f"{path}/") for other in tree)]
+        empty = [
+            path
+            for path, digest in tree.items()
+            if digest is None and not any(other.startswith(f"{path}/") for other in tree)
+        ]
         kind = rng.choices(("put", "over", "rename", "replace", "remove", "mkdir", "rmdir"), (9, 3, 3, 2, 3, 1, 1))[0]
         if kind in ("put", "over"):
             if kind == "over" and not files:
@@ -137,8 +140,13 @@ class Client(threading.Thread):
         with tempfile.TemporaryFile() as commands:
             commands.write("".join(f"{step.command}\n" for step in self.steps).encode() + b"pwd\n")
             commands.seek(0)
-            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                                      env=os.environ | OPENSSH_ALLOCATOR)
+            client = subprocess.Popen(
+                self._command,
+                stdin=commands,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env=os.environ | OPENSSH_ALLOCATOR,
+            )
         assert client.stdout
         echoed = 0
         for line in client.stdout:
@@ -173,8 +181,9 @@ class Rounds:
         self._contents = Contents(work / "contents")
         self._count = self._seen_index = 0
 
-    def run(self, seed: int, when: Callable[[Rounds, random.Random], None] | None = None, *,
-            is_cut: bool = True) -> Found:
+    def run(
+        self, seed: int, when: Callable[[Rounds, random.Random], None] | None = None, *, is_cut: bool = True
+    ) -> Found:
         """One round. `when` is called while clients work, and the cut comes when it returns; without it, after a
         random number of acknowledgements. Unless `is_cut`, all nodes are killed, and their disks keep their power.
         """
@@ -211,8 +220,11 @@ class Rounds:
 
     def _wrong_counts(self, logged: dict[str, int]) -> list[str]:
         audit = self.cluster.run("gc", "audit", check=False)
-        damaged = [f"the counts of {name} were damaged" for name in self.cluster.names
-                   if "references.db is damaged" in self.cluster.log(name)[logged[name] :]]
+        damaged = [
+            f"the counts of {name} were damaged"
+            for name in self.cluster.names
+            if "references.db is damaged" in self.cluster.log(name)[logged[name] :]
+        ]
         return [(audit.stdout + audit.stderr).decode()] if audit.returncode else damaged
 
     def _lost(self, clients: list[Client]) -> list[str]:
@@ -224,8 +236,11 @@ class Rounds:
                 lost.append(f"{client.folder} differs between nodes")
             if seen[0] not in client.may_be():
                 wanted = client.may_be()[0]
-                wrong = [path for path in sorted(wanted.keys() | seen[0].keys())
-                         if wanted.get(path, "-") != seen[0].get(path, "-")]
+                wrong = [
+                    path
+                    for path in sorted(wanted.keys() | seen[0].keys())
+                    if wanted.get(path, "-") != seen[0].get(path, "-")
+                ]
                 lost.append(f"{client.folder} after {client.acknowledged} operations: {wrong[:5]}")
         chains = [self._audit(node) for node in cluster.names]
         if any(chain != chains[0] for chain in chains):
@@ -261,8 +276,10 @@ class Rounds:
 
 
 def _tree(top: Path) -> Tree:
-    return {str(path.relative_to(top)): blake3(path.read_bytes()).hexdigest() if path.is_file() else None
-            for path in top.rglob("*")}
+    return {
+        str(path.relative_to(top)): blake3(path.read_bytes()).hexdigest() if path.is_file() else None
+        for path in top.rglob("*")
+    }
 
 
 def _have_done(clients: list[Client], target: int) -> bool:
@@ -280,8 +297,13 @@ def while_a_snapshot_is_made(rounds: Rounds, rng: random.Random) -> None:
     skip = rng.randint(1, MOST_SNAPSHOTS)
     for _ in range(skip):
         before = {folder: _newest(folder) for folder in folders}
-        wait_for("a snapshot", lambda before=before: any(  # type: ignore[misc]
-            _newest(folder) != before[folder] for folder in folders), 60)
+        wait_for(
+            "a snapshot",
+            lambda before=before: any(  # type: ignore[misc]
+                _newest(folder) != before[folder] for folder in folders
+            ),
+            60,
+        )
     wait_for("one in the making", partial(_catches_a_snapshot, folders), 60)
 
 
@@ -358,8 +380,13 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="of what clients do and when the power goes")
     parser.add_argument("--kill", action="store_true", help="kill all nodes, and leave their disks the power")
     parser.add_argument("--sweeping", action="store_true", help="only rounds in which space is reclaimed")
-    parser.add_argument("--forget", default="", metavar="PART", help="sync no file whose path has this in it, to see "
-                        "that it is caught: /raft/journal, /chunks/, /raft/checkpoint")
+    parser.add_argument(
+        "--forget",
+        default="",
+        metavar="PART",
+        help="sync no file whose path has this in it, to see "
+        "that it is caught: /raft/journal, /chunks/, /raft/checkpoint",
+    )
     add_old_members_option(parser)
     options = parser.parse_args()
     if reason := why_not():
@@ -368,9 +395,10 @@ def main() -> int:
     small = 0 if options.sweeping else options.rounds // 3
     acknowledged, lost = 0, 0
     for bent, whens in (
-            ("", [None] * (options.rounds - small - sweeping)),
-            (SMALL_SNAPSHOTS, [(while_a_snapshot_is_made, while_one_is_installed)[n % 2] for n in range(small)]),
-            (SWEEPING, [while_space_is_reclaimed] * sweeping)):
+        ("", [None] * (options.rounds - small - sweeping)),
+        (SMALL_SNAPSHOTS, [(while_a_snapshot_is_made, while_one_is_installed)[n % 2] for n in range(small)]),
+        (SWEEPING, [while_space_is_reclaimed] * sweeping),
+    ):
         if not whens:
             continue
         with tempfile.TemporaryDirectory(prefix="raftmft-power-") as folder:
@@ -383,9 +411,12 @@ def main() -> int:
                     options.seed += 1
                     found = rounds.run(options.seed, when, is_cut=not options.kill)
                     acknowledged, lost = acknowledged + found.acknowledged, lost + len(found.lost)
-                    print(f"seed {options.seed}, cut {when.__name__.replace('_', ' ') if when else 'at any moment'}: "
-                          f"{found.acknowledged} acknowledged, {found.under_way} under way, lost: "
-                          f"{'; '.join(found.lost) or 'nothing'}", flush=True)
+                    print(
+                        f"seed {options.seed}, cut {when.__name__.replace('_', ' ') if when else 'at any moment'}: "
+                        f"{found.acknowledged} acknowledged, {found.under_way} under way, lost: "
+                        f"{'; '.join(found.lost) or 'nothing'}",
+                        flush=True,
+                    )
             finally:
                 cluster.close()
     print(f"{options.rounds} rounds, {acknowledged} acknowledged operations, {lost or 'nothing'} lost")

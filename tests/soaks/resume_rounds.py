@@ -78,8 +78,13 @@ class Client:
         self._file = folder / f"meter{time.monotonic_ns()}"
         self.meter = Meter(self._file)
         words = cluster.sftp_command(node, "-S", program_in(folder), "-o", f"BindAddress={CLIENT_ADDRESS}", *options)
-        self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                                        stderr=subprocess.PIPE, env={**os.environ, "METER": str(self._file)})
+        self.process = subprocess.Popen(
+            words,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            env={**os.environ, "METER": str(self._file)},
+        )
         assert self.process.stdin
         self.process.stdin.write(command.encode() + b"\n")
         self.process.stdin.close()
@@ -128,8 +133,13 @@ class Rounds:
         (self.folder / "new").write_bytes(new)
         self.meters = []
         truth = self.watch.truth = Truth(
-            folder, name, old, new, lambda: any(meter["is_closing"] for meter in self.meters),
-            lambda: max((meter["sent_to"] for meter in self.meters), default=0))
+            folder,
+            name,
+            old,
+            new,
+            lambda: any(meter["is_closing"] for meter in self.meters),
+            lambda: max((meter["sent_to"] for meter in self.meters), default=0),
+        )
         looks = self.watch.looks.total()
         is_done = self._interrupt(found, truth, node, rng, SLOWLY if kind == "slow" else ())
         if not is_done:
@@ -139,8 +149,14 @@ class Rounds:
         self.cluster.restart(found.killed)
         wait_for(f"{found.killed} to be ready", lambda: self._is_ready(found.killed), 90)
         self._read_everywhere(found, f"{folder}/{name}", new)
-        wait_for("looks at the new file", lambda: found.wrong or truth.torn or (
-            truth.sights["get new"] and self.watch.looks.total() - looks >= LEAST_LOOKS))
+        wait_for(
+            "looks at the new file",
+            lambda: (
+                found.wrong
+                or truth.torn
+                or (truth.sights["get new"] and self.watch.looks.total() - looks >= LEAST_LOOKS)
+            ),
+        )
         self.watch.rest()
         found.looks, found.sights = self.watch.looks.total() - looks, dict(truth.sights)
         found.wrong += truth.torn
@@ -183,8 +199,12 @@ class Rounds:
         killed, is_measured = self.meters[0], False
         for found.tries in range(1, TRIES + 1):
             is_new = truth.old is None
-            client = Client(self.cluster, self.folder, found.through,
-                            f"{'reput' if is_new or found.tries == 1 else 'put'} {self.folder}/new {target}")
+            client = Client(
+                self.cluster,
+                self.folder,
+                found.through,
+                f"{'reput' if is_new or found.tries == 1 else 'put'} {self.folder}/new {target}",
+            )
             client.meter["gate"] = RUN
             self.meters.append(client.meter)
             is_done, said = client.end()
@@ -220,8 +240,12 @@ class Rounds:
     def _read_everywhere(self, found: Found, target: str, want: bytes) -> None:
         digest, readers = blake3(want).digest(), []
         for node in self.cluster.names:
-            reader = subprocess.Popen(self.cluster.sftp_command(node), stdin=subprocess.PIPE,
-                                      stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+            reader = subprocess.Popen(
+                self.cluster.sftp_command(node),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+            )
             assert reader.stdin
             reader.stdin.write(f"get {target} {self.folder}/back-{node}\n".encode())
             reader.stdin.close()
@@ -237,17 +261,28 @@ class Rounds:
     # --- leaves ----------------------------------------------------------------------------------
     def _serving(self) -> str:
         """The member that serves the upload."""
-        return str(wait_for("the upload's session", lambda: next(
-            (s["member"] for s in self._ask("/api/v1/sessions?user=demo")["sessions"]
-             if s["address"].startswith(f"{CLIENT_ADDRESS}:")), None)))
+        return str(
+            wait_for(
+                "the upload's session",
+                lambda: next(
+                    (
+                        s["member"]
+                        for s in self._ask("/api/v1/sessions?user=demo")["sessions"]
+                        if s["address"].startswith(f"{CLIENT_ADDRESS}:")
+                    ),
+                    None,
+                ),
+            )
+        )
 
     def _charged(self) -> int:
         """Bytes in the user's quota."""
         return int(self._ask("/api/v1/users/demo")["used_bytes"])
 
     def _ask(self, path: str) -> Any:
-        request = urllib.request.Request(self.cluster.about["nodes"][0]["admin"] + path,
-                                         headers={"authorization": f"Bearer {self.token}"})
+        request = urllib.request.Request(
+            self.cluster.about["nodes"][0]["admin"] + path, headers={"authorization": f"Bearer {self.token}"}
+        )
         with urllib.request.urlopen(request, timeout=60) as answer:
             return json.load(answer)
 
@@ -264,17 +299,27 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="resume", description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=50, help="of each kind")
     parser.add_argument("--seed", type=int, default=0, help="of the first round; each further one has the next")
-    parser.add_argument("--kind", choices=("new", "over", "slow", "all"), default="all",
-                        help="all: each seed does new and over, and every tenth slow")
+    parser.add_argument(
+        "--kind",
+        choices=("new", "over", "slow", "all"),
+        default="all",
+        help="all: each seed does new and over, and every tenth slow",
+    )
     parser.add_argument("--mib", type=int, default=64, help="size of each upload")
     parser.add_argument("--dir", default=None, help="where the nodes keep their files (a real disk)")
     options = parser.parse_args()
-    plan = [(seed, kind) for seed in range(options.seed, options.seed + options.rounds)
-            for kind in ("new", "over", "slow") if options.kind in (kind, "all")
-            and (kind != "slow" or options.kind == "slow" or seed % SLOW_EVERY == 0)]
+    plan = [
+        (seed, kind)
+        for seed in range(options.seed, options.seed + options.rounds)
+        for kind in ("new", "over", "slow")
+        if options.kind in (kind, "all") and (kind != "slow" or options.kind == "slow" or seed % SLOW_EVERY == 0)
+    ]
     rounds: list[Found] = []
-    print(f"{'seed':>4} {'kind':5}{'killed':7}{'through':8}{'at MiB':>7}{'in flight':>10}{'behind':>8}"
-          f"{'sent again':>11}{'behind s':>9}{'looks':>7}{'s':>6}  wrong", file=sys.stderr)
+    print(
+        f"{'seed':>4} {'kind':5}{'killed':7}{'through':8}{'at MiB':>7}{'in flight':>10}{'behind':>8}"
+        f"{'sent again':>11}{'behind s':>9}{'looks':>7}{'s':>6}  wrong",
+        file=sys.stderr,
+    )
     for start in range(0, len(plan), ROUNDS_A_CLUSTER):
         folder = Path(tempfile.mkdtemp(prefix="raftmft-resume-", dir=options.dir))
         cluster = Cluster(folder / "c")
@@ -303,12 +348,17 @@ def _but_logs(folder: str, names: list[str]) -> list[str]:
 
 def line_of(seed: int, found: Found) -> str:
     """A row of the table; MiB."""
-    resumed = (f"{found.behind / MIB:>8.2f}{(found.sent - found.durable) / MIB:>11.2f}{found.behind_s:>9.2f}"
-               if found.kind != "over" and found.through else " " * 28)
+    resumed = (
+        f"{found.behind / MIB:>8.2f}{(found.sent - found.durable) / MIB:>11.2f}{found.behind_s:>9.2f}"
+        if found.kind != "over" and found.through
+        else " " * 28
+    )
     at = f"{found.kill_at / MIB:.1f}" if found.kill_at <= found.sent else "close"
-    return (f"{seed:>4} {found.kind:5}{found.killed:7}{found.through or '-':8}{at:>7}"
-            f"{(found.sent - found.acked) / MIB:>10.2f}{resumed}{found.looks:>7}{found.took_s:>6.1f}  "
-            + "; ".join(found.wrong[:3]))
+    return (
+        f"{seed:>4} {found.kind:5}{found.killed:7}{found.through or '-':8}{at:>7}"
+        f"{(found.sent - found.acked) / MIB:>10.2f}{resumed}{found.looks:>7}{found.took_s:>6.1f}  "
+        + "; ".join(found.wrong[:3])
+    )
 
 
 def report(rounds: list[Found]) -> int:
@@ -320,14 +370,21 @@ def report(rounds: list[Found]) -> int:
             sights[what] = sights.get(what, 0) + count
     wrong = [f"{found.kind} round: {what}" for found in rounds for what in found.wrong]
     result = {
-        "rounds": len(rounds), "looks": sum(found.looks for found in rounds), "sights": dict(sorted(sights.items())),
+        "rounds": len(rounds),
+        "looks": sum(found.looks for found in rounds),
+        "sights": dict(sorted(sights.items())),
         "most_behind_bytes": max((found.behind for found in new), default=0),
         "most_behind_s": round(max((found.behind_s for found in new), default=0.0), 3),
         "most_sent_again_bytes": max((found.sent - found.durable for found in new), default=0),
         "most_in_flight_bytes": max((found.sent - found.acked for found in new), default=0),
-        "tries": max((found.tries for found in rounds), default=0), "wrong": wrong}
-    print(f"{len(rounds)} rounds, {result['looks']} looks, {len(wrong)} wrong; at most "
-          f"{result['most_behind_bytes'] / MIB:.2f} MiB behind what was acknowledged", file=sys.stderr)
+        "tries": max((found.tries for found in rounds), default=0),
+        "wrong": wrong,
+    }
+    print(
+        f"{len(rounds)} rounds, {result['looks']} looks, {len(wrong)} wrong; at most "
+        f"{result['most_behind_bytes'] / MIB:.2f} MiB behind what was acknowledged",
+        file=sys.stderr,
+    )
     print(json.dumps(result))
     return 1 if wrong else 0
 

@@ -62,11 +62,15 @@ def run(options: argparse.Namespace, run_seed: Callable[[int, int], Any]) -> int
             print("\n".join(report.trace[-TRACE_SHOWN:]))
             how = "--storm" if options.storm else "--cluster" if options.cluster else f"--chunk {options.chunk}"
             how = "--pipelined" if options.pipelined else how
-            print(f"\nseed {seed} failed after {len(report.trace)} operations: {report.failure}\nreplay it: "
-                  f"./scripts/table --seed {seed} --steps {options.steps} {how}")
+            print(
+                f"\nseed {seed} failed after {len(report.trace)} operations: {report.failure}\nreplay it: "
+                f"./scripts/table --seed {seed} --steps {options.steps} {how}"
+            )
             return 1
-    print(f"{options.seeds} seeds, {seen.total()} operations in {time.monotonic() - started:.0f} s, "
-          f"{'nothing torn' if options.storm else 'as the model says'}")
+    print(
+        f"{options.seeds} seeds, {seen.total()} operations in {time.monotonic() - started:.0f} s, "
+        f"{'nothing torn' if options.storm else 'as the model says'}"
+    )
     print("  " + ", ".join(f"{what} {count}" for what, count in sorted(seen.items())))
     return 0
 

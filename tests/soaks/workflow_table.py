@@ -52,13 +52,29 @@ def main() -> int:
     files = [f"tests/e2e/clients/{module}.py" for module in (WORKFLOWS, DELIVERIES, READERS)]
     with tempfile.TemporaryDirectory() as folder:
         report = Path(folder) / "report.xml"
-        done = subprocess.run([sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", "-ojunit_family=legacy",
-                               "--tb=short", *files, *options],
-                              stdout=sys.stderr, timeout=LONG_LIMIT_S, check=False,
-                              env={**os.environ, tiers.SOAK_VARIABLE: "full"})
+        done = subprocess.run(
+            [
+                sys.executable,
+                "-m",
+                "pytest",
+                "-q",
+                f"--junitxml={report}",
+                "-ojunit_family=legacy",
+                "--tb=short",
+                *files,
+                *options,
+            ],
+            stdout=sys.stderr,
+            timeout=LONG_LIMIT_S,
+            check=False,
+            env={**os.environ, tiers.SOAK_VARIABLE: "full"},
+        )
         cases = list(ElementTree.parse(report).iter("testcase"))
-    for module, table in ((WORKFLOWS, render), (DELIVERIES, delivery_table.render),
-                          (READERS, delivery_table.render_readers)):
+    for module, table in (
+        (WORKFLOWS, render),
+        (DELIVERIES, delivery_table.render),
+        (READERS, delivery_table.render_readers),
+    ):
         if results := results_of(module, cases):
             print(table(results), end="\n\n")
     if UPDATE_GUIDE in sys.argv:

@@ -28,6 +28,7 @@ class Disk:
                 raise self.fail
             real(fd)
             self.log.append(f"{name} {os.path.basename(os.readlink(f'/proc/self/fd/{fd}'))}")
+
         return call
 
 

@@ -59,8 +59,10 @@ def test_content_that_looks_like_ciphertext_is_not_decrypted() -> None:
     assert keys(OLD).decrypt(copied, len(copied)) == copied
 
 
-@pytest.mark.parametrize("change", [lambda stored: stored[:-1], lambda stored: stored[:-1] + b"\0",
-                                    lambda stored: stored[:10] + b"\0" + stored[11:]])
+@pytest.mark.parametrize(
+    "change",
+    [lambda stored: stored[:-1], lambda stored: stored[:-1] + b"\0", lambda stored: stored[:10] + b"\0" + stored[11:]],
+)
 def test_damaged_ciphertext_is_refused(change) -> None:
     with pytest.raises(RaftmftError, match="manifest is damaged"):
         keys(OLD).decrypt(change(keys(OLD).encrypt(b"content")), 7)
@@ -75,7 +77,7 @@ def test_the_nonce_functions_never_change() -> None:
 def test_a_gmac_nonce_depends_on_the_key_the_length_and_every_part_of_the_content() -> None:
     zeros = bytes(CHUNK_SIZE)
     contents = [zeros, zeros[1:], zeros[16:]]
-    contents += [zeros[:at] + b"x" + zeros[at + 1:] for at in (0, 70_000, CHUNK_SIZE - 1)]
+    contents += [zeros[:at] + b"x" + zeros[at + 1 :] for at in (0, 70_000, CHUNK_SIZE - 1)]
     nonces = {keys(secret + WITH_GMAC_NONCES).encrypt(content)[8:20] for secret in (OLD, NEW) for content in contents}
     assert len(nonces) == 2 * len(contents)
 

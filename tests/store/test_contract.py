@@ -99,9 +99,14 @@ class TestStore:
         one, two = chunk(1), chunk(2)
         where = store.append(*one)
         store.append(*two)
-        for wrong in (where._replace(offset=where.offset + 8), where._replace(segment="node-000099.seg"),
-                      where._replace(length=where.length - 1), where._replace(segment="../../etc/passwd"),
-                      where._replace(offset=0), where._replace(offset=1 << 31)):
+        for wrong in (
+            where._replace(offset=where.offset + 8),
+            where._replace(segment="node-000099.seg"),
+            where._replace(length=where.length - 1),
+            where._replace(segment="../../etc/passwd"),
+            where._replace(offset=0),
+            where._replace(offset=1 << 31),
+        ):
             with pytest.raises(ChunkCorrupt):
                 store.read(wrong, one[0])
         with pytest.raises(ChunkCorrupt):

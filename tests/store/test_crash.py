@@ -85,11 +85,11 @@ def test_synced_chunks_survive_any_damage_to_the_unsynced_tail(left, data):
             content[cut:] = bytes(len(content) - cut)
         elif how == "garble":
             length = data.draw(st.integers(1, 600))
-            content[cut:cut + length] = data.draw(st.randoms(use_true_random=False)).randbytes(length)
+            content[cut : cut + length] = data.draw(st.randoms(use_true_random=False)).randbytes(length)
         elif how == "zero pages":  # pages reach the disk in any order
             for page in range(-(-synced_end // 512), len(content) // 512):
                 if data.draw(st.booleans()) if page * 512 < end else False:
-                    content[page * 512:page * 512 + 512] = bytes(512)
+                    content[page * 512 : page * 512 + 512] = bytes(512)
         else:
             del content[end:]
         path.write_bytes(content)
@@ -112,7 +112,7 @@ def test_a_header_on_disk_without_its_data_is_rejected(left):
         path = Path(copied) / where[0].segment
         content = bytearray(path.read_bytes())
         last = where[-2]
-        content[last.offset:last.offset + last.length] = bytes(last.length)
+        content[last.offset : last.offset + last.length] = bytes(last.length)
         path.write_bytes(content)
         index = check_after(Path(copied), where)
         assert index.get(CHUNKS[-2][0]) is None
@@ -200,8 +200,14 @@ def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit
 @pytest.mark.parametrize("bad", ["a record's header", "a record's data", "the segment's header", "the hint"])
 def test_a_read_error_loses_only_the_affected_chunks(left, monkeypatch, bad):
     directory, where, _ = left
-    pread, lost = os.pread, {"a record's header": where[1].offset - 5, "a record's data": where[-2].offset + 1,
-                             "the segment's header": 3}.get(bad, -1)
+    pread, lost = (
+        os.pread,
+        {
+            "a record's header": where[1].offset - 5,
+            "a record's data": where[-2].offset + 1,
+            "the segment's header": 3,
+        }.get(bad, -1),
+    )
     losses = []
 
     def failing(fd, length, offset):

@@ -30,9 +30,15 @@ def fail_direct_writes(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
 
 @pytest.mark.parametrize("is_supported", [True, False])
 def test_direct_and_cached_appends_write_the_same_bytes(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_supported: bool) -> None:
-    batches = [(chunks_of(MAX_CHUNK), True), (chunks_of(5, *[MAX_CHUNK] * 5), True), (chunks_of(77), False),
-               (chunks_of(9001), True), (chunks_of(3), True)]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_supported: bool
+) -> None:
+    batches = [
+        (chunks_of(MAX_CHUNK), True),
+        (chunks_of(5, *[MAX_CHUNK] * 5), True),
+        (chunks_of(77), False),
+        (chunks_of(9001), True),
+        (chunks_of(3), True),
+    ]
     monkeypatch.setattr(os, "urandom", bytes)  # the salt
     if not is_supported:
         fail_direct_writes(monkeypatch, errno.EINVAL)

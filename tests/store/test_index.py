@@ -162,8 +162,12 @@ def test_add_and_discard_report_whether_they_changed_the_index(tmp_path):
 
 # All in one bucket, and much like parts of one another.
 ids = st.integers(0, 3).map(lambda n: bytes(2) + n.to_bytes(1, "big") * 30)
-places = st.builds(Location, st.sampled_from(["a-000001.seg", "b-000001.seg"]),
-                   st.sampled_from([80, 1 << 31, 0x01010101]), st.sampled_from([1, 1 << 20]))
+places = st.builds(
+    Location,
+    st.sampled_from(["a-000001.seg", "b-000001.seg"]),
+    st.sampled_from([80, 1 << 31, 0x01010101]),
+    st.sampled_from([1, 1 << 20]),
+)
 
 
 @settings(max_examples=60, deadline=None)

@@ -34,8 +34,12 @@ while True:
 
 @pytest.mark.parametrize("acknowledgements", [1, 4, 30])
 def test_acknowledged_chunks_survive_sigkill(tmp_path, acknowledgements):
-    process = subprocess.Popen([sys.executable, "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, cwd=ROOT,
-                               env={**os.environ, "PYTHONPATH": str(ROOT)})
+    process = subprocess.Popen(
+        [sys.executable, "-c", WRITER, str(tmp_path)],
+        stdout=subprocess.PIPE,
+        cwd=ROOT,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+    )
     assert process.stdout is not None
     said = [int(process.stdout.readline()) for _ in range(acknowledgements)]
     process.send_signal(signal.SIGKILL)
@@ -78,8 +82,12 @@ while True:
 def test_live_chunks_survive_sigkill_during_reclaiming(tmp_path, punches):
     for number, acknowledgements in enumerate((2, 3, 5, 9)):
         folder = tmp_path / str(number)
-        process = subprocess.Popen([sys.executable, "-c", CHURNER, str(folder), "w", str(punches)],
-                                   stdout=subprocess.PIPE, cwd=ROOT, env={**os.environ, "PYTHONPATH": str(ROOT)})
+        process = subprocess.Popen(
+            [sys.executable, "-c", CHURNER, str(folder), "w", str(punches)],
+            stdout=subprocess.PIPE,
+            cwd=ROOT,
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
+        )
         assert process.stdout is not None
         said = [int(process.stdout.readline()) for _ in range(acknowledgements)]
         process.send_signal(signal.SIGKILL)

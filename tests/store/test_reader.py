@@ -74,8 +74,10 @@ def test_an_unreadable_sector_is_a_corrupt_chunk_and_other_errors_are_not(tmp_pa
     where = writer.append(*chunk(1))
     reader = SegmentReader(tmp_path)
     for number, expected in ((errno.EIO, ChunkCorrupt), (errno.ENOMEM, OSError)):
+
         def fail(*args, number=number):
             raise OSError(number, os.strerror(number))
+
         with monkeypatch.context() as patch:
             patch.setattr(files, "pread_all", fail)
             with pytest.raises(expected):

@@ -213,7 +213,7 @@ def test_chunks_that_are_dropped_while_their_segment_is_being_reclaimed_are_recl
             store.drop(chunk_id, place)
         calls = itertools.count()
 
-        def pace(_, store=store, late=chunks[2 + kept:], calls=calls, moment=moment):
+        def pace(_, store=store, late=chunks[2 + kept :], calls=calls, moment=moment):
             if next(calls) == moment:
                 for (chunk_id, _), _ in late:
                     store.drop(chunk_id, store.find(chunk_id))
@@ -241,6 +241,7 @@ def test_work_that_is_interrupted_is_finished_later(tmp_path):
             count += 1
             if count > limit:
                 raise Stop
+
         return pace
 
     for punches in (True, False):
@@ -339,11 +340,14 @@ def test_a_reclaimed_range_leaves_a_gap_record_that_is_not_indexed(tmp_path):
     place = chunks[5][1]
     content = (tmp_path / place.segment).read_bytes()
     codec = format.RecordCodec(format.parse_segment_header(content, ""))
-    gap = codec.parse(content[place.offset - format.RECORD_HEADER:], place.offset - format.RECORD_HEADER)
+    gap = codec.parse(content[place.offset - format.RECORD_HEADER :], place.offset - format.RECORD_HEADER)
     assert gap.chunk_id == format.GAP and gap.end == chunks[15][1].offset - format.RECORD_HEADER
     # Programs that do not know gaps take them for chunks when they scan, and name them in the hint file that they make.
     (path,) = tmp_path.glob("*.hint")
     hint = format.parse_hint(path.read_bytes())
-    path.write_bytes(format.pack_hint(hint._replace(
-        entries=bytes(hint.entries) + format.pack_entry(gap.chunk_id, gap.offset, gap.length))))
+    path.write_bytes(
+        format.pack_hint(
+            hint._replace(entries=bytes(hint.entries) + format.pack_entry(gap.chunk_id, gap.offset, gap.length))
+        )
+    )
     assert len(ChunkIndex(tmp_path)) == 10

@@ -85,7 +85,7 @@ def test_the_synced_mark_lags_behind_a_sync_in_progress(tmp_path, disk):
             content = file.read()
         codec = format.RecordCodec(format.parse_segment_header(content, ""))
         at = where.offset - format.RECORD_HEADER
-        return codec.parse(content[at:where.offset], at).synced
+        return codec.parse(content[at : where.offset], at).synced
 
     assert mark(second) == 0
     assert mark(third) == second.offset - format.RECORD_HEADER
@@ -315,14 +315,16 @@ def test_a_record_is_bound_to_its_segment_and_its_place():
 def test_the_disk_layout_is_as_documented():
     """What is written today must be read for ever: a change here needs a new VERSION."""
     assert format.pack_segment_header(b"0123456789abcdef").hex() == (
-        "524d46545345474d00000001" "30313233343536373839616263646566" "16668af1")
+        "524d46545345474d000000013031323334353637383961626364656616668af1"
+    )
     head = format.RecordCodec(b"0123456789abcdef").pack(bytes(range(32)), 0x123456 >> 4, 32, 8)
-    assert head.hex() == "5243484b00012345" + bytes(range(32)).hex() + "00000008" "d02e2629"
+    assert head.hex() == "5243484b00012345" + bytes(range(32)).hex() + "00000008d02e2629"
     entry = format.pack_entry(bytes(range(32)), 0x11223344, 0x0A0B0C)
     assert entry == bytes(range(32)) + bytes.fromhex("112233440a0b0c")
     hint = format.pack_hint(format.Hint(entry, 0x55667788, b"0123456789abcdef"))
-    assert hint.hex() == ("524d465448494e5400000001000000010000000055667788" "30313233343536373839616263646566"
-                          + entry.hex() + "83e089a7")
+    assert hint.hex() == (
+        "524d465448494e540000000100000001000000005566778830313233343536373839616263646566" + entry.hex() + "83e089a7"
+    )
 
 
 def test_the_page_cache_is_prefilled_only_for_small_chunks(tmp_path, monkeypatch):

@@ -134,8 +134,10 @@ def test_the_index_survives_a_power_cut_at_any_step(tmp_path, monkeypatch, caplo
     store_under_cuts(tmp_path, monkeypatch, caplog)
 
 
-@pytest.mark.parametrize(("module", "call", "symptom"), [
-    (runs, "fsync", "was damaged"), (index_files, "fsync", "was damaged"), (index_files, "fdatasync", "is back")])
+@pytest.mark.parametrize(
+    ("module", "call", "symptom"),
+    [(runs, "fsync", "was damaged"), (index_files, "fsync", "was damaged"), (index_files, "fdatasync", "is back")],
+)
 def test_the_crash_test_detects_a_missing_sync(tmp_path, monkeypatch, caplog, module, call, symptom):
     class Hasty:
         def __getattr__(self, name):
@@ -214,8 +216,9 @@ def test_a_segment_that_has_disappeared_is_reported_as_a_loss_unless_it_was_recl
 
 def test_a_build_resumes_after_a_kill_and_a_later_start_reads_only_new_segments(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(writer, "MAX_CHUNKS", BUFFERED)
-    monkeypatch.setattr("raftmft.store.index.time", SimpleNamespace(
-        monotonic=itertools.count(0, PROGRESS_EVERY_S).__next__))
+    monkeypatch.setattr(
+        "raftmft.store.index.time", SimpleNamespace(monotonic=itertools.count(0, PROGRESS_EVERY_S).__next__)
+    )
     caplog.set_level("INFO")
     chunks = [chunk(number, 20) for number in range(10 * BUFFERED)]
     written(tmp_path, chunks=chunks)

@@ -69,7 +69,8 @@ def test_a_walk_reads_each_copy_once_in_order_and_can_be_resumed(tmp_path: Path,
 @pytest.mark.parametrize("finished", [True, False])
 @pytest.mark.parametrize("direct", [True, False])
 def test_bad_copies_are_reported_and_no_others(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finished: bool, direct: bool) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finished: bool, direct: bool
+) -> None:
     opened, where = store(tmp_path, finished=finished)
     if not direct:
         monkeypatch.setattr(os, "O_DIRECT", 0)
@@ -112,7 +113,8 @@ def test_a_read_error_affects_only_one_copy(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_a_file_system_without_direct_reads_is_read_and_its_pages_are_dropped(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     opened, where = store(tmp_path)
     flip(tmp_path, where[1][1])
     real, refused, dropped = os.preadv, [], []

@@ -19,12 +19,15 @@ STATEFUL_SET = "/apis/apps/v1/namespaces/mft/statefulsets/files"
 @contextmanager
 def api_server(answer: Callable[[str, str], tuple[int, object]], tls: ssl.SSLContext | None = None) -> Iterator[int]:
     """Yields its port. `answer` maps the path and Authorization header of a GET to a status and a JSON document."""
+
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             status, document = answer(self.path.partition("?")[0], self.headers.get("Authorization", ""))
             body = json.dumps(document).encode()
-            self.wfile.write(b"HTTP/1.0 %d -\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
-                             % (status, len(body), body))
+            self.wfile.write(
+                b"HTTP/1.0 %d -\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+                % (status, len(body), body)
+            )
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         if tls is not None:

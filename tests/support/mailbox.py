@@ -123,6 +123,7 @@ class Mailbox:
 
     def next_to(self, address: str) -> Received:
         """Waits for a message to this address that no earlier call has returned."""
+
         def unread() -> list[int]:
             return [at for at, one in enumerate(self.received) if one.to == address and at not in self._taken]
 
@@ -133,8 +134,14 @@ class Mailbox:
 
     async def listen(self, loop: asyncio.AbstractEventLoop) -> Any:
         def session() -> SMTP:
-            return _Session(self, hostname="post", tls_context=server_tls() if self.tls == "starttls" else None,
-                        auth_require_tls=False, authenticator=self._check_password, enable_SMTPUTF8=self.has_utf8)
+            return _Session(
+                self,
+                hostname="post",
+                tls_context=server_tls() if self.tls == "starttls" else None,
+                auth_require_tls=False,
+                authenticator=self._check_password,
+                enable_SMTPUTF8=self.has_utf8,
+            )
 
         return await loop.create_server(session, "127.0.0.1", 0, ssl=server_tls() if self.tls == "implicit" else None)
 

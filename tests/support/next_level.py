@@ -33,10 +33,20 @@ class MarkedMkdir(Command):
     mark: str
 
 
-FEATURES = Features((*LEVELS, Level(
-    NEXT, "marks",
-    ("CREATE TABLE marks (idx INTEGER PRIMARY KEY, text TEXT NOT NULL)",
-     "ALTER TABLE members ADD COLUMN site TEXT NOT NULL DEFAULT 'here'"), {"marks": "idx"})))
+FEATURES = Features(
+    (
+        *LEVELS,
+        Level(
+            NEXT,
+            "marks",
+            (
+                "CREATE TABLE marks (idx INTEGER PRIMARY KEY, text TEXT NOT NULL)",
+                "ALTER TABLE members ADD COLUMN site TEXT NOT NULL DEFAULT 'here'",
+            ),
+            {"marks": "idx"},
+        ),
+    )
+)
 
 
 def teach(made: Machine) -> None:

@@ -12,7 +12,7 @@ def forms(secret: bytes) -> set[bytes]:
     found = {secret, secret.hex().encode(), secret.hex().upper().encode()}
     for before in range(3):
         text = base64.b64encode(bytes(before) + secret + bytes(-(before + len(secret)) % 3))
-        inner = text[-(-before * 8 // 6):(before + len(secret)) * 8 // 6]
+        inner = text[-(-before * 8 // 6) : (before + len(secret)) * 8 // 6]
         found |= {inner, inner.translate(bytes.maketrans(b"+/", b"-_"))}
     return found
 

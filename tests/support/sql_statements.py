@@ -24,11 +24,18 @@ from raftmft.core import levels
 
 ROOT = Path(raftmft.__file__).parent
 STATEMENT = re.compile(r"\s*(SELECT|INSERT|REPLACE|UPDATE|DELETE|WITH|CREATE|ALTER|DROP|VACUUM|PRAGMA)\s")
-KEYWORD = re.compile(r"\b(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|VACUUM|PRAGMA|WHERE|AND|OR|IS|BY|JOIN|CONFLICT"
-                     r"|RETURNING)\s|[=<>] \?|->>")
+KEYWORD = re.compile(
+    r"\b(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|VACUUM|PRAGMA|WHERE|AND|OR|IS|BY|JOIN|CONFLICT"
+    r"|RETURNING)\s|[=<>] \?|->>"
+)
 FILLERS = ("1", "", "inodes", "id = 1")
-FRAMES = ("SELECT {}", "SELECT 1 {}", "SELECT 1 FROM inodes {}",
-          "INSERT INTO inodes (id) SELECT 1 FROM inodes WHERE {}", "INSERT INTO inodes (id) VALUES (1) {}")
+FRAMES = (
+    "SELECT {}",
+    "SELECT 1 {}",
+    "SELECT 1 FROM inodes {}",
+    "INSERT INTO inodes (id) SELECT 1 FROM inodes WHERE {}",
+    "INSERT INTO inodes (id) VALUES (1) {}",
+)
 MAX_VARIANTS = 64
 UNKNOWN = "\0"
 
@@ -125,9 +132,11 @@ def is_syntax_error(error: str) -> bool:
 def functions() -> list[str]:
     """The names of this library's SQL functions."""
     with closing(sqlite3.connect(":memory:")) as db:
-        return [name for name, in db.execute("SELECT DISTINCT name FROM pragma_function_list")]
+        return [name for (name,) in db.execute("SELECT DISTINCT name FROM pragma_function_list")]
 
 
 if __name__ == "__main__":
-    json.dump({"version": sqlite3.sqlite_version, "functions": functions(),
-               "errors": compile_all(json.load(sys.stdin))}, sys.stdout)
+    json.dump(
+        {"version": sqlite3.sqlite_version, "functions": functions(), "errors": compile_all(json.load(sys.stdin))},
+        sys.stdout,
+    )

@@ -29,6 +29,7 @@ class StepMeter(trio.abc.Instrument):
 
     def counting(self, function: Callable[..., Any], work: Callable[[Any], int] = lambda _: 1) -> Callable[..., Any]:
         """Wraps a function so that each call counts as `work(result)`."""
+
         def counted(*args: Any) -> Any:
             result = function(*args)
             self.add(work(result))

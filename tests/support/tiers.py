@@ -56,8 +56,9 @@ def parts_in(file: Path, checkout: Path) -> set[str]:
 
 def files_of(part: str | None, checkout: Path) -> list[Path]:
     """Returns the test files that a part imports, or all of them for None."""
-    return [file for file in sorted(checkout.glob("tests/**/test_*.py"))
-            if part is None or part in parts_in(file, checkout)]
+    return [
+        file for file in sorted(checkout.glob("tests/**/test_*.py")) if part is None or part in parts_in(file, checkout)
+    ]
 
 
 def scaled(suite: T, soak: T) -> T:

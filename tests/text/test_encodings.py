@@ -24,7 +24,14 @@ def test_invalid_text_is_reported_with_its_line() -> None:
 
 def test_a_single_line_is_extracted_and_several_lines_are_refused() -> None:
     assert [line_of(text) for text in ("a b ", "a\n", "a\n\n \n", "\n\n a", "  ", "", "\n")] == [
-        "a b ", "a", "a", " a", "  ", "", ""]
+        "a b ",
+        "a",
+        "a",
+        " a",
+        "  ",
+        "",
+        "",
+    ]
     with pytest.raises(ValueError, match="2 lines"):
         line_of("a\nb\n")
 

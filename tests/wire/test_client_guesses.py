@@ -7,8 +7,10 @@ import raftmft
 from raftmft.wire.client_guesses import Guess
 
 ROOT = Path(raftmft.__file__).parent
-COMPARISON = re.compile(r"(software|client_version)\.(startswith|endswith|lower)\(|\.(search|match)\(.*(software|"
-                        r"client_version)|\" in [\w.]*(software|client_version)|software [!=]= ")
+COMPARISON = re.compile(
+    r"(software|client_version)\.(startswith|endswith|lower)\(|\.(search|match)\(.*(software|"
+    r"client_version)|\" in [\w.]*(software|client_version)|software [!=]= "
+)
 
 
 def test_each_client_heuristic_names_the_module_that_uses_it():

@@ -33,16 +33,24 @@ for scalar, strategy in ((int, INTS), (str, st.text(max_size=20)), (bytes, st.bi
     st.register_type_strategy(scalar, strategy)
 COMMANDS = st.one_of([st.builds(cls) if cls is c.NoOp else st.from_type(cls) for cls in c.COMMANDS.values()])
 ENVELOPES = st.builds(c.Envelope, COMMANDS, st.none() | st.builds(c.CommandId), INTS)
-PLAIN = st.recursive(st.none() | st.booleans() | INTS | st.text(max_size=9) | st.binary(max_size=9),
-                     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(
-                         st.text(max_size=5), inner, max_size=3),
-                     max_leaves=8)
-OUTCOMES = st.builds(Outcome, INTS, st.dictionaries(st.text(max_size=9), PLAIN, max_size=4),
-                     st.none() | st.builds(Rejection, st.sampled_from(Code), st.text(max_size=30)))
-JUNK = st.recursive(st.none() | st.booleans() | st.integers(-9, 50) | st.floats() | st.text(max_size=3) |
-                    st.binary(max_size=3),
-                    lambda inner: st.lists(inner, max_size=9) | st.dictionaries(
-                        st.integers(-9, 9) | st.text(max_size=3), inner, max_size=2), max_leaves=20)
+PLAIN = st.recursive(
+    st.none() | st.booleans() | INTS | st.text(max_size=9) | st.binary(max_size=9),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner, max_size=3),
+    max_leaves=8,
+)
+OUTCOMES = st.builds(
+    Outcome,
+    INTS,
+    st.dictionaries(st.text(max_size=9), PLAIN, max_size=4),
+    st.none() | st.builds(Rejection, st.sampled_from(Code), st.text(max_size=30)),
+)
+JUNK = st.recursive(
+    st.none() | st.booleans() | st.integers(-9, 50) | st.floats() | st.text(max_size=3) | st.binary(max_size=3),
+    lambda inner: (
+        st.lists(inner, max_size=9) | st.dictionaries(st.integers(-9, 9) | st.text(max_size=3), inner, max_size=2)
+    ),
+    max_leaves=20,
+)
 
 
 @settings(max_examples=scaled(150, 300), deadline=None)
@@ -93,8 +101,12 @@ def test_random_bytes_give_frame_errors_only(body: bytes) -> None:
 @settings(max_examples=scaled(100, 500), deadline=None)
 @given(st.sampled_from(sorted(c.COMMANDS)), JUNK, JUNK, JUNK, JUNK)
 def test_random_shapes_give_frame_errors_only(kind: int, version: Any, identity: Any, acked: Any, fields: Any) -> None:
-    for value in ([VERSION, kind, identity, acked, fields], [version, kind, None, 0, fields], fields,
-                  [VERSION, acked, fields, identity]):
+    for value in (
+        [VERSION, kind, identity, acked, fields],
+        [version, kind, None, 0, fields],
+        fields,
+        [VERSION, acked, fields, identity],
+    ):
         body = msgpack.packb(value)
         for decode in (decode_envelope, decode_outcome):
             try:
@@ -115,7 +127,7 @@ def test_mutated_commands_decode_to_a_valid_command_or_give_a_frame_error() -> N
                 if how == 0:
                     changed[at] = rng.randrange(256)
                 elif how == 1:
-                    del changed[at:at + 1]
+                    del changed[at : at + 1]
                 else:
                     changed.insert(at, rng.randrange(256))
                 if not changed:
@@ -157,20 +169,52 @@ def test_integers_are_64_bit_integers(value: Any) -> None:
         decode_envelope(msgpack.packb([VERSION, 22, None, 0, [value if value != -(1 << 63) - 1 else 1 << 64 - 1, "r"]]))
 
 
-@pytest.mark.parametrize("body", [
-    [2, 1, None, 0, [b""]], [True, 1, None, 0, [b""]], [1, 99, None, 0, [b""]], [1, True, None, 0, [b""]],
-    [1, 1, [], 0, [b""]], [1, 1, ["m", 1], 0, [b""]], [1, 1, ["m", 1, 2, 3], 0, [b""]], [1, 1, None, 0, []],
-    [1, 1, None, 0, [b"", b""]], [1, 1, None, 0, [""]], [1, 1, None, 0], [1, 1, None, 0, [b""], 0], {}, None,
-    [1, 33, None, 0, [1, 2, [0, 0], 3]], [1, 30, None, 0, [1, b"a"]], [1, 30, None, 0, [1, ["a"]]]])
+@pytest.mark.parametrize(
+    "body",
+    [
+        [2, 1, None, 0, [b""]],
+        [True, 1, None, 0, [b""]],
+        [1, 99, None, 0, [b""]],
+        [1, True, None, 0, [b""]],
+        [1, 1, [], 0, [b""]],
+        [1, 1, ["m", 1], 0, [b""]],
+        [1, 1, ["m", 1, 2, 3], 0, [b""]],
+        [1, 1, None, 0, []],
+        [1, 1, None, 0, [b"", b""]],
+        [1, 1, None, 0, [""]],
+        [1, 1, None, 0],
+        [1, 1, None, 0, [b""], 0],
+        {},
+        None,
+        [1, 33, None, 0, [1, 2, [0, 0], 3]],
+        [1, 30, None, 0, [1, b"a"]],
+        [1, 30, None, 0, [1, ["a"]]],
+    ],
+)
 def test_malformed_envelopes_are_refused(body: Any) -> None:
     with pytest.raises(FrameError):
         decode_envelope(msgpack.packb(body))
 
 
-@pytest.mark.parametrize("body", [
-    [2, 1, {}, None], [1, "1", {}, None], [1, 1, [], None], [1, 1, {1: 2}, None], [1, 1, {"a": {1: 2}}, None],
-    [1, 1, {"a": 1.5}, None], [1, 1, {}, ["nonsense", "x"]], [1, 1, {}, ["quota"]], [1, 1, {}, ["quota", 1]],
-    [1, 1, {}], None, {}, [1, 1, {}, None, None], [1, 1, {"a": msgpack.ExtType(1, b"")}, None]])
+@pytest.mark.parametrize(
+    "body",
+    [
+        [2, 1, {}, None],
+        [1, "1", {}, None],
+        [1, 1, [], None],
+        [1, 1, {1: 2}, None],
+        [1, 1, {"a": {1: 2}}, None],
+        [1, 1, {"a": 1.5}, None],
+        [1, 1, {}, ["nonsense", "x"]],
+        [1, 1, {}, ["quota"]],
+        [1, 1, {}, ["quota", 1]],
+        [1, 1, {}],
+        None,
+        {},
+        [1, 1, {}, None, None],
+        [1, 1, {"a": msgpack.ExtType(1, b"")}, None],
+    ],
+)
 def test_malformed_outcomes_are_refused(body: Any) -> None:
     with pytest.raises(FrameError):
         decode_outcome(msgpack.packb(body))
@@ -193,8 +237,20 @@ def test_a_command_has_a_maximum_size() -> None:
         decode_envelope(body + b"\0")
 
 
-@pytest.mark.parametrize("value", [{"a": object()}, {"a": 1.5}, {1: 2}, {"a": (1,)}, {"a": "\ud800"}, {"a": 1 << 64},
-                                   {"a": {"b": [{2: 3}]}}, [], None])
+@pytest.mark.parametrize(
+    "value",
+    [
+        {"a": object()},
+        {"a": 1.5},
+        {1: 2},
+        {"a": (1,)},
+        {"a": "\ud800"},
+        {"a": 1 << 64},
+        {"a": {"b": [{2: 3}]}},
+        [],
+        None,
+    ],
+)
 def test_an_outcome_must_be_a_plain_map(value: Any) -> None:
     with pytest.raises(FrameError):
         encode_outcome(Outcome(1, value))

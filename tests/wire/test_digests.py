@@ -21,11 +21,25 @@ def test_digest_claims_round_trip(claims: list[Claim]) -> None:
     assert decode_claims(encode_claims(claims)) == claims
 
 
-@pytest.mark.parametrize("value", [
-    [], [0, []], [True, []], [1], [1, {}], [1, [[1, b"x" * 32]]], [1, [[0, b"x" * 32, b""]]],
-    [1, [[1 << 60, b"x" * 32, b""]]], [1, [[1, b"x" * 31, b""]]], [1, [["1", b"x" * 32, b""]]],
-    [1, [[1, b"x" * 32, b"y"]]], [1, [[1, "x" * 32, b""]]], [1, [[1, b"x" * 32, b""]] * (KEPT_POINTS + 1)],
-], ids=lambda value: repr(value)[:30])
+@pytest.mark.parametrize(
+    "value",
+    [
+        [],
+        [0, []],
+        [True, []],
+        [1],
+        [1, {}],
+        [1, [[1, b"x" * 32]]],
+        [1, [[0, b"x" * 32, b""]]],
+        [1, [[1 << 60, b"x" * 32, b""]]],
+        [1, [[1, b"x" * 31, b""]]],
+        [1, [["1", b"x" * 32, b""]]],
+        [1, [[1, b"x" * 32, b"y"]]],
+        [1, [[1, "x" * 32, b""]]],
+        [1, [[1, b"x" * 32, b""]] * (KEPT_POINTS + 1)],
+    ],
+    ids=lambda value: repr(value)[:30],
+)
 def test_malformed_claims_are_refused(value: Any) -> None:
     with pytest.raises(FrameError):
         decode_claims(msgpack.packb(value))

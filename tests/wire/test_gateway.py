@@ -12,9 +12,16 @@ def test_unknown_kinds_and_fields_are_ignored_and_absent_fields_have_defaults():
     assert MessageReader().feed(stream) == [Offer({"sftp": 1})]
 
 
-@pytest.mark.parametrize("value", [
-    [], {"kind": "Welcome"}, {"kind": "Offer", "score": float("nan")}, {"kind": "Report", "members": [1]},
-    {"kind": "Open", "ticket": bytes(16), "protocol": "ftps", "host": "192.0.2.1", "port": 1, "limit_ms": 1}])
+@pytest.mark.parametrize(
+    "value",
+    [
+        [],
+        {"kind": "Welcome"},
+        {"kind": "Offer", "score": float("nan")},
+        {"kind": "Report", "members": [1]},
+        {"kind": "Open", "ticket": bytes(16), "protocol": "ftps", "host": "192.0.2.1", "port": 1, "limit_ms": 1},
+    ],
+)
 def test_a_malformed_message_is_refused(value):
     with pytest.raises(FrameError):
         MessageReader().feed(frames.encode(value))

@@ -30,8 +30,21 @@ pytestmark = pytest.mark.slow
 
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}
-LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True, missing_bytes=1 << 50, copied_bytes_per_s=9,
-            ftps_audience=7, work=Work(SyncTimes(1, 2, 3), SyncTimes(4, 5, 6), True, 7, 8))
+LOAD = Load(
+    3,
+    1 << 40,
+    0.25,
+    1 << 44,
+    "active",
+    99,
+    7,
+    "0.1.0",
+    True,
+    missing_bytes=1 << 50,
+    copied_bytes_per_s=9,
+    ftps_audience=7,
+    work=Work(SyncTimes(1, 2, 3), SyncTimes(4, 5, 6), True, 7, 8),
+)
 PING = Message(Kind.PING, 7, "b", (Rumour("a", State.ALIVE, 5, 2, LOAD), Rumour("c", State.DEAD, 9)))
 
 
@@ -289,11 +302,18 @@ def changed(at, value, *inner):
 
 
 MALFORMED = [
-    None, [], {}, GOOD[:-1], [*GOOD, 1],
-    *[changed(at, value) for at in (0, 1, 9) for value in (None, 5, b"a", "x" * 65, [])], changed(0, ""),
-    *[changed(at, value) for at in (2, 3, 5, 6) for value in (None, "x", b"x", b"x" * 99, 0)], changed(2, b""),
+    None,
+    [],
+    {},
+    GOOD[:-1],
+    [*GOOD, 1],
+    *[changed(at, value) for at in (0, 1, 9) for value in (None, 5, b"a", "x" * 65, [])],
+    changed(0, ""),
+    *[changed(at, value) for at in (2, 3, 5, 6) for value in (None, "x", b"x", b"x" * 99, 0)],
+    changed(2, b""),
     *[changed(at, value) for at in (4, 7, 8) for value in (-1, HUGE, None, "1", 1.0, True)],
-    changed(7, 3), changed(7, 15),
+    changed(7, 3),
+    changed(7, 15),
     *[changed(10, value) for value in (None, {}, [None], [[]], [GOOD[10][0]] * 6, "x", [GOOD[10][0][:4]])],
     *[changed(10, value, 0, 0) for value in ("", 5, b"a", "x" * 65)],
     *[changed(10, value, 0, 1) for value in (3, -1, None, True)],
@@ -315,8 +335,18 @@ def test_a_malformed_body_is_dropped_despite_a_valid_signature(body):
     assert codec.dropped == {"malformed": 1}
 
 
-@pytest.mark.parametrize("body", [b"", b"\xc1", b"\x91" * 500, msgpack.packb(GOOD) + b"\0", b"\xc7\x05\x01hello",
-                                  b"\xdd\xff\xff\xff\xff", b"\xa2\xff\xfe"])
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"\xc1",
+        b"\x91" * 500,
+        msgpack.packb(GOOD) + b"\0",
+        b"\xc7\x05\x01hello",
+        b"\xdd\xff\xff\xff\xff",
+        b"\xa2\xff\xfe",
+    ],
+)
 def test_invalid_msgpack_is_dropped(body):
     codec = GossipCodec("b", KEY)
     assert codec.decode(signed(body), MEMBERS, 0.0) == gossip.NOTHING
@@ -335,20 +365,43 @@ def test_the_replay_window_handles_huge_jumps_of_the_sequence_number():
     for seq in (1 << 62, 1, (1 << 62) - 1, (1 << 63) - 1):
         net.at["a"]._seq = seq - 1
         net.send("a", "b")
-    net.at["a"]._seq = (1 << 62)
+    net.at["a"]._seq = 1 << 62
     assert net.send("a", "b") == []
 
 
 # --- what goes in comes out ------------------------------------------------------------------------
 texts = st.text(max_size=20)
-loads = st.builds(Load, st.integers(0, 1 << 30), st.integers(0, 1 << 50), st.floats(0, 1), st.integers(0, 1 << 60),
-                  st.sampled_from(["active", "draining"]), st.integers(0, 1 << 62), st.integers(0, 1 << 40),
-                  st.text(max_size=10), st.booleans(), st.sampled_from(Disk), *[st.integers(0, (1 << 32) - 1)] * 5)
+loads = st.builds(
+    Load,
+    st.integers(0, 1 << 30),
+    st.integers(0, 1 << 50),
+    st.floats(0, 1),
+    st.integers(0, 1 << 60),
+    st.sampled_from(["active", "draining"]),
+    st.integers(0, 1 << 62),
+    st.integers(0, 1 << 40),
+    st.text(max_size=10),
+    st.booleans(),
+    st.sampled_from(Disk),
+    *[st.integers(0, (1 << 32) - 1)] * 5,
+)
 messages = st.builds(
-    Message, st.sampled_from(Kind), st.integers(0, (1 << 63) - 1), texts,
-    st.lists(st.builds(Rumour, st.text("abc", min_size=1, max_size=20), st.sampled_from(State),
-                       st.integers(0, MAX_INCARNATION), st.integers(0, 1 << 62), st.none() | loads),
-             max_size=5).map(tuple))
+    Message,
+    st.sampled_from(Kind),
+    st.integers(0, (1 << 63) - 1),
+    texts,
+    st.lists(
+        st.builds(
+            Rumour,
+            st.text("abc", min_size=1, max_size=20),
+            st.sampled_from(State),
+            st.integers(0, MAX_INCARNATION),
+            st.integers(0, 1 << 62),
+            st.none() | loads,
+        ),
+        max_size=5,
+    ).map(tuple),
+)
 
 
 @given(messages)
@@ -361,8 +414,12 @@ def test_the_largest_message_fits():
     name = "\N{LATIN SMALL LETTER A WITH DIAERESIS}" * 20 + "x" * 24
     most = (1 << 63) - 1
     full = Load(most, most, 1 / 3, most, "w" * 16, most, most, "v" * 32, True, Disk.STUCK, most, most, most, most, most)
-    message = Message(Kind.PING, (1 << 63) - 1, "x" * 64,
-                      tuple(Rumour("x" * 63 + str(n), State.DEAD, MAX_INCARNATION, (1 << 62), full) for n in range(5)))
+    message = Message(
+        Kind.PING,
+        (1 << 63) - 1,
+        "x" * 64,
+        tuple(Rumour("x" * 63 + str(n), State.DEAD, MAX_INCARNATION, (1 << 62), full) for n in range(5)),
+    )
     codec = GossipCodec("a" * 64, KEY)
     codec._seq = 1 << 60
     assert len(codec.encode("b" * 64, message)) <= MAX_DATAGRAM
@@ -374,7 +431,7 @@ def test_rumours_that_do_not_fit_are_left_out_from_the_end():
     wide = "\N{GRINNING FACE}" * 64
     message = Message(Kind.ACK, 1, "a", tuple(Rumour(wide, State.ALIVE, n) for n in range(1, 9)))
     ((_, _, got),) = net.send("a", "b", message)
-    assert 1 <= len(got.rumours) <= 5 and got.rumours == message.rumours[:len(got.rumours)]
+    assert 1 <= len(got.rumours) <= 5 and got.rumours == message.rumours[: len(got.rumours)]
     narrow = Message(Kind.ACK, 1, "a", tuple(Rumour("c", State.ALIVE, n) for n in range(1, 9)))
     ((_, _, got),) = net.send("a", "b", narrow)
     assert got.rumours == narrow.rumours[:5]

@@ -33,12 +33,20 @@ STAT, LIST = Stat(4, (b"a", b"b"), True, [5]), ListDirectory(4, (), None, 500)
 ROWS = [(b".", 0, 1, 2, 0o40755, 3, 4, 1), (b"\xff", (1 << 63) - 1, 5, 6, 0o100644, -7, 8, 9)]
 
 
-@pytest.mark.parametrize(("message", "reply"), [
-    (STAT, Found((b"c",), Entry(8, 9, "link", 1, 2, 3, 4, 5, 6, 7, b"x"), 0)), (STAT, Found((), None, 5)),
-    (LIST, Page(ROWS, True, [(b"up", 5)])), (LIST, Page([], False, [])),
-    (Publish(4, 5, (), Manifest(1, 0, bytes(32)), "", Attrs(mode=0)), None),
-    (LocateChunks([b"a", b"b"]), [None, ("w-1", 80, 5)]), (FetchChunk(b"a"), ("w-1", 80, 5)),
-    (FetchChunk(b"a"), b"content"), (Drain(2), None)])
+@pytest.mark.parametrize(
+    ("message", "reply"),
+    [
+        (STAT, Found((b"c",), Entry(8, 9, "link", 1, 2, 3, 4, 5, 6, 7, b"x"), 0)),
+        (STAT, Found((), None, 5)),
+        (LIST, Page(ROWS, True, [(b"up", 5)])),
+        (LIST, Page([], False, [])),
+        (Publish(4, 5, (), Manifest(1, 0, bytes(32)), "", Attrs(mode=0)), None),
+        (LocateChunks([b"a", b"b"]), [None, ("w-1", 80, 5)]),
+        (FetchChunk(b"a"), ("w-1", 80, 5)),
+        (FetchChunk(b"a"), b"content"),
+        (Drain(2), None),
+    ],
+)
 def test_a_request_and_its_reply_round_trip(message: Request[object], reply: object) -> None:
     call = whole(wire.request(7, message, "7f3a.12", {"traceparent": "00"}))
     assert (call.id, call.message(), call.operation_id, call.trace) == (7, message, "7f3a.12", {"traceparent": "00"})
@@ -53,20 +61,35 @@ def test_failures_notifications_and_handovers_round_trip() -> None:
         assert handover.decode(handover.encode(message)) == message
 
 
-@pytest.mark.parametrize(("kind", "plain"), [
-    (Stat, [4, [], True]), (Stat, [4, [], True, [], 0]), (Stat, [True, [], True, []]), (Stat, [4, [], 1, []]),
-    (Stat, [4, ["text"], True, []]), (Stat, [4, b"ab", True, []]), (Stat, {"session": 4}),
-    (Found, [[], ["file"], 0]), (Page, [[[b"a"], bytes(55)], False, []]), (Page, [[["a"], bytes(56)], False, []]),
-    (Page, [[], False, []]), (dict[str, str], {b"md5": "00"}), (dict[str, str], {"md5": 0})])
+@pytest.mark.parametrize(
+    ("kind", "plain"),
+    [
+        (Stat, [4, [], True]),
+        (Stat, [4, [], True, [], 0]),
+        (Stat, [True, [], True, []]),
+        (Stat, [4, [], 1, []]),
+        (Stat, [4, ["text"], True, []]),
+        (Stat, [4, b"ab", True, []]),
+        (Stat, {"session": 4}),
+        (Found, [[], ["file"], 0]),
+        (Page, [[[b"a"], bytes(55)], False, []]),
+        (Page, [[["a"], bytes(56)], False, []]),
+        (Page, [[], False, []]),
+        (dict[str, str], {b"md5": "00"}),
+        (dict[str, str], {"md5": 0}),
+    ],
+)
 def test_a_value_of_another_type_is_malformed(kind: type, plain: object) -> None:
     with pytest.raises(Malformed):
         codec_of(kind).decode(plain)
 
 
 def test_a_message_does_not_show_its_secrets() -> None:
-    for message in (LogInByPassword("anna", "a", 1, "secret", "secret"),
-                    LogIn("anna", "a", 1, Proof("password", 1, None, "secret", "secret")),
-                    Settings("modern", [b"secret"], [b"secret"], 0, [b"secret"], True)):
+    for message in (
+        LogInByPassword("anna", "a", 1, "secret", "secret"),
+        LogIn("anna", "a", 1, Proof("password", 1, None, "secret", "secret")),
+        Settings("modern", [b"secret"], [b"secret"], 0, [b"secret"], True),
+    ):
         assert "secret" not in repr(message)
 
 
@@ -99,8 +122,11 @@ def test_a_message_has_one_handler_which_declares_its_reply() -> None:
 LEAVES = st.none() | st.booleans() | st.integers(-5, 5) | st.text(max_size=5) | st.binary(max_size=5)
 
 
-@given(st.recursive(
-    LEAVES, lambda inner: st.lists(inner, max_size=5) | st.dictionaries(st.text(max_size=3), inner, max_size=3)))
+@given(
+    st.recursive(
+        LEAVES, lambda inner: st.lists(inner, max_size=5) | st.dictionaries(st.text(max_size=3), inner, max_size=3)
+    )
+)
 def test_any_value_parses_as_a_message_or_raises_frame_error(value: Any) -> None:
     try:
         message = wire.parse(value)
@@ -109,9 +135,19 @@ def test_any_value_parses_as_a_message_or_raises_frame_error(value: Any) -> None
     assert isinstance(message, wire.Call | wire.Success | wire.Failure)
 
 
-@pytest.mark.parametrize("value", [
-    [1, 2, "perhaps", None], [1, 2, "rejected", "no code"], [0, "x", "op", [], "", {}], [0, 1, "op", [], 5, {}],
-    [0, 1, "op", []], [3, "op", []], [], {}])
+@pytest.mark.parametrize(
+    "value",
+    [
+        [1, 2, "perhaps", None],
+        [1, 2, "rejected", "no code"],
+        [0, "x", "op", [], "", {}],
+        [0, 1, "op", [], 5, {}],
+        [0, 1, "op", []],
+        [3, "op", []],
+        [],
+        {},
+    ],
+)
 def test_malformed_messages_are_refused(value: Any) -> None:
     with pytest.raises(frames.FrameError):
         wire.parse(value)

@@ -16,9 +16,11 @@ names = st.text(min_size=1, max_size=40)
 seqs = st.integers(0, peer.MAX_SEQ - 1)
 ids = st.binary(min_size=32, max_size=32)
 chains = st.lists(st.tuples(st.binary(max_size=60), st.binary(max_size=60)), max_size=peer.MAX_ENDORSEMENTS).map(tuple)
-plain = st.recursive(st.none() | st.booleans() | st.integers(-(1 << 63), (1 << 64) - 1) | st.binary() | st.text(),
-                     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(), inner, max_size=4),
-                     max_leaves=12)
+plain = st.recursive(
+    st.none() | st.booleans() | st.integers(-(1 << 63), (1 << 64) - 1) | st.binary() | st.text(),
+    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(), inner, max_size=4),
+    max_leaves=12,
+)
 
 
 def one(frame: bytes):
@@ -45,14 +47,34 @@ def test_the_longest_greetings_fit_in_their_limit():
 
 def test_a_hello_cannot_carry_a_full_chain():
     with pytest.raises(FrameError):
-        peer.decode_hello({"raftmft": 1, "cluster": "c", "channel": "control", "member": "m",
-                           "chain": [[b"c", b"s"]] * (peer.MAX_ENDORSEMENTS + 1)})
+        peer.decode_hello(
+            {
+                "raftmft": 1,
+                "cluster": "c",
+                "channel": "control",
+                "member": "m",
+                "chain": [[b"c", b"s"]] * (peer.MAX_ENDORSEMENTS + 1),
+            }
+        )
 
 
-@pytest.mark.parametrize("chain", [
-    None, b"", [None], [[]], [[b"c"]], [[b"c", b"s", b"x"]], [[b"c", "s"]], ["cs"], {b"c": b"s"},
-    [[b"c", b"s"]] * (peer.MAX_FULL_CHAIN + 1),
-    [[b"c" * (peer.MAX_CERTIFICATE + 1), b"s"]], [[b"c", b"s" * (peer.MAX_SIGNATURE + 1)]]])
+@pytest.mark.parametrize(
+    "chain",
+    [
+        None,
+        b"",
+        [None],
+        [[]],
+        [[b"c"]],
+        [[b"c", b"s", b"x"]],
+        [[b"c", "s"]],
+        ["cs"],
+        {b"c": b"s"},
+        [[b"c", b"s"]] * (peer.MAX_FULL_CHAIN + 1),
+        [[b"c" * (peer.MAX_CERTIFICATE + 1), b"s"]],
+        [[b"c", b"s" * (peer.MAX_SIGNATURE + 1)]],
+    ],
+)
 def test_malformed_certificate_chains_are_refused(chain):
     with pytest.raises(FrameError):
         peer.decode_hello({"raftmft": 1, "cluster": "c", "channel": "control", "member": "m", "chain": chain})
@@ -90,12 +112,19 @@ def test_an_answer_round_trips(seq, value):
     assert peer.decode_answer(peer.encode_answer(seq, peer.OK, value)) == (seq, peer.OK, value)
 
 
-@given(st.one_of(st.builds(peer.Put, seqs, ids), st.builds(peer.Get, seqs, ids), st.builds(peer.Found, seqs),
-                 st.builds(peer.Ack, seqs, st.text(max_size=peer.MAX_TEXT)),
-                 st.builds(peer.Put, seqs, ids, st.lists(names, min_size=1, max_size=peer.MAX_PASSED_ON, unique=True)
-                           .map(tuple)),
-                 st.builds(peer.Passed, seqs, names, st.text(max_size=peer.MAX_TEXT))),
-       st.integers(1, peer.MAX_BULK_BODY))
+@given(
+    st.one_of(
+        st.builds(peer.Put, seqs, ids),
+        st.builds(peer.Get, seqs, ids),
+        st.builds(peer.Found, seqs),
+        st.builds(peer.Ack, seqs, st.text(max_size=peer.MAX_TEXT)),
+        st.builds(
+            peer.Put, seqs, ids, st.lists(names, min_size=1, max_size=peer.MAX_PASSED_ON, unique=True).map(tuple)
+        ),
+        st.builds(peer.Passed, seqs, names, st.text(max_size=peer.MAX_TEXT)),
+    ),
+    st.integers(1, peer.MAX_BULK_BODY),
+)
 def test_a_bulk_header_round_trips_with_its_body_length(message, length):
     if isinstance(message, peer.Ack | peer.Get | peer.Passed):
         length = 0
@@ -123,13 +152,34 @@ def test_random_bytes_decode_or_raise_frame_error(data, length):
             pass
 
 
-@pytest.mark.parametrize("value", [
-    [1, -1, b"x" * 32], [1, 1 << 63, b"x" * 32], [1, True, b"x" * 32], [True, 1, b"x" * 32], [1, 1, b"x" * 31],
-    [1, 1, "x" * 32], [1, 1], [1, 1, b"x" * 32, 0], [0, 1, b"x" * 32],
-    [peer.MAX_BULK_CODE + 1, 1, b"x" * 32], {}, None, [4, 1, b"x"], [2, 1, ""],
-    [5, 1, b"x" * 32], [5, 1, [b"x" * 32]], [5, 1, [b"x" * 31, "a"]], [5, 1, [b"x" * 32, "a", "a"]],
-    [5, 1, [b"x" * 32, b"a"]], [5, 1, [b"x" * 32, ""]], [5, 1, [b"x" * 32, *"abcdefg"]], [6, 1, ["a", ""]], [6, 1, "a"],
-])
+@pytest.mark.parametrize(
+    "value",
+    [
+        [1, -1, b"x" * 32],
+        [1, 1 << 63, b"x" * 32],
+        [1, True, b"x" * 32],
+        [True, 1, b"x" * 32],
+        [1, 1, b"x" * 31],
+        [1, 1, "x" * 32],
+        [1, 1],
+        [1, 1, b"x" * 32, 0],
+        [0, 1, b"x" * 32],
+        [peer.MAX_BULK_CODE + 1, 1, b"x" * 32],
+        {},
+        None,
+        [4, 1, b"x"],
+        [2, 1, ""],
+        [5, 1, b"x" * 32],
+        [5, 1, [b"x" * 32]],
+        [5, 1, [b"x" * 31, "a"]],
+        [5, 1, [b"x" * 32, "a", "a"]],
+        [5, 1, [b"x" * 32, b"a"]],
+        [5, 1, [b"x" * 32, ""]],
+        [5, 1, [b"x" * 32, *"abcdefg"]],
+        [6, 1, ["a", ""]],
+        [6, 1, "a"],
+    ],
+)
 def test_malformed_bulk_headers_are_refused(value):
     with pytest.raises(FrameError):
         peer.decode_bulk(msgpack.packb(value), 7)
@@ -153,8 +203,9 @@ def test_a_put_needs_a_body_and_a_get_must_have_none():
             peer.decode_bulk(header, length)
 
 
-@pytest.mark.parametrize(("header", "body"), [(0, 0), (peer.MAX_BULK_HEADER + 1, 0), (10, peer.MAX_BULK_BODY + 1),
-                                               (0xFFFFFFFF, 0xFFFFFFFF)])
+@pytest.mark.parametrize(
+    ("header", "body"), [(0, 0), (peer.MAX_BULK_HEADER + 1, 0), (10, peer.MAX_BULK_BODY + 1), (0xFFFFFFFF, 0xFFFFFFFF)]
+)
 def test_lengths_over_the_limits_are_refused_before_anything_is_read(header, body):
     with pytest.raises(FrameError):
         peer.bulk_lengths(peer.BULK_PREFIX.pack(header, body))

@@ -23,8 +23,16 @@ from raftmft.wire.preface import (
 
 KEY = preface_key(b"k" * 32)
 texts = st.text(st.characters(max_codepoint=0x7F), min_size=1, max_size=60)
-prefaces = st.builds(Preface, texts, st.integers(0, 65535), texts, texts, st.integers(0, (1 << 63) - 1),
-                     st.binary(min_size=16, max_size=16), st.integers(0, LIMIT_MOST_MS))
+prefaces = st.builds(
+    Preface,
+    texts,
+    st.integers(0, 65535),
+    texts,
+    texts,
+    st.integers(0, (1 << 63) - 1),
+    st.binary(min_size=16, max_size=16),
+    st.integers(0, LIMIT_MOST_MS),
+)
 SAMPLE = Preface("192.0.2.7", 50022, "n1", "n2", 1_700_000_000_000, b"n" * 16, 29_500)
 
 

@@ -39,8 +39,9 @@ def pair(addresses):
 PAIRS = pair(V4) | pair(V6)
 HEADERS = st.one_of(
     st.builds(lambda p, a, b: (v1(*p, a, b), (str(p[0]), a)), PAIRS, PORTS, PORTS),
-    st.builds(lambda p, a, b, more: (v2_tcp(*p, a, b, more), (str(p[0]), a)), PAIRS, PORTS, PORTS,
-              st.binary(max_size=200)),
+    st.builds(
+        lambda p, a, b, more: (v2_tcp(*p, a, b, more), (str(p[0]), a)), PAIRS, PORTS, PORTS, st.binary(max_size=200)
+    ),
     st.builds(lambda family, block: (v2(0x20, family, block), None), st.integers(0, 255), st.binary(max_size=200)),
     st.builds(lambda block: (v2(0x21, 0, block), None), st.binary(max_size=200)),
     st.just((b"PROXY UNKNOWN\r\n", None)),
@@ -95,21 +96,43 @@ def test_random_input_is_parsed_or_refused_within_the_size_limit(garbage, openin
     assert reader.header is not None and taken <= V2_MOST_BYTES
 
 
-@pytest.mark.parametrize("data", [
-    b"SSH-2.0-OpenSSH_9.2\r\n", b"S", b"\0", b"PROXZ", b"\r\nX",
-    b"PROXY \r\n", b"PROXY TCP4\r\n", b"PROXY TCP5 1.2.3.4 1.2.3.4 1 2\r\n", b"PROXY UNKNOWNX\r\n",
-    b"PROXY TCP4 1.2.3.4  1.2.3.4 1 2\r\n", b"PROXY TCP4 1.2.3.4 1.2.3.4 1 2 \r\n",
-    b"PROXY  TCP4 1.2.3.4 1.2.3.4 1 2\r\n",
-    b"PROXY TCP4 1.2.3.4 1.2.3.4 01 2\r\n", b"PROXY TCP4 1.2.3.4 1.2.3.4 65536 2\r\n",
-    b"PROXY TCP4 1.2.3.4 1.2.3.4 -1 2\r\n", b"PROXY TCP4 1.2.3.4 1.2.3.4 1 \r\n", b"PROXY TCP4 1.2.3 1.2.3.4 1 2\r\n",
-    b"PROXY TCP4 01.2.3.4 1.2.3.4 1 2\r\n", b"PROXY TCP4 ::1 ::1 1 2\r\n", b"PROXY TCP6 1.2.3.4 1.2.3.4 1 2\r\n",
-    b"PROXY TCP6 fe80::1%\x1b[2J ::1 1 2\r\n",
-    b"PROXY TCP4 1.2.3.4 1.2.3.4 1\xb2 2\r\n", b"PROXY TCP4 1.2.3.4 1.2.3.4 1 2\n" + b"x" * 107,
-    b"PROXY TCP4 " + b"1" * V1_MOST_BYTES,
-    v2(0x11, 0x11, bytes(12)), v2(0x22, 0x11, bytes(12)), v2(0x31, 0x11, bytes(12)),
-    v2(0x21, 0x12, bytes(12)), v2(0x21, 0x31, bytes(216)), v2(0x21, 0x11, bytes(11)), v2(0x21, 0x21, bytes(35)),
-    v2(0x20, 0, bytes(V2_MOST_BYTES)),
-])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"SSH-2.0-OpenSSH_9.2\r\n",
+        b"S",
+        b"\0",
+        b"PROXZ",
+        b"\r\nX",
+        b"PROXY \r\n",
+        b"PROXY TCP4\r\n",
+        b"PROXY TCP5 1.2.3.4 1.2.3.4 1 2\r\n",
+        b"PROXY UNKNOWNX\r\n",
+        b"PROXY TCP4 1.2.3.4  1.2.3.4 1 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 1 2 \r\n",
+        b"PROXY  TCP4 1.2.3.4 1.2.3.4 1 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 01 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 65536 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 -1 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 1 \r\n",
+        b"PROXY TCP4 1.2.3 1.2.3.4 1 2\r\n",
+        b"PROXY TCP4 01.2.3.4 1.2.3.4 1 2\r\n",
+        b"PROXY TCP4 ::1 ::1 1 2\r\n",
+        b"PROXY TCP6 1.2.3.4 1.2.3.4 1 2\r\n",
+        b"PROXY TCP6 fe80::1%\x1b[2J ::1 1 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 1\xb2 2\r\n",
+        b"PROXY TCP4 1.2.3.4 1.2.3.4 1 2\n" + b"x" * 107,
+        b"PROXY TCP4 " + b"1" * V1_MOST_BYTES,
+        v2(0x11, 0x11, bytes(12)),
+        v2(0x22, 0x11, bytes(12)),
+        v2(0x31, 0x11, bytes(12)),
+        v2(0x21, 0x12, bytes(12)),
+        v2(0x21, 0x31, bytes(216)),
+        v2(0x21, 0x11, bytes(11)),
+        v2(0x21, 0x21, bytes(35)),
+        v2(0x20, 0, bytes(V2_MOST_BYTES)),
+    ],
+)
 def test_an_invalid_header_is_refused(data):
     with pytest.raises(FrameError):
         HeaderReader().feed(data)

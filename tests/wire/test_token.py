@@ -26,7 +26,7 @@ def test_every_truncation_and_every_changed_character_is_refused() -> None:
         assert "\n" not in str(caught.value) and "token" in str(caught.value)
     for at in range(6, len(text) - 1):
         with pytest.raises(ConfigError, match="truncated or altered"):
-            decode_token(text[:at] + ("A" if text[at] != "A" else "B") + text[at + 1:])
+            decode_token(text[:at] + ("A" if text[at] != "A" else "B") + text[at + 1 :])
 
 
 @pytest.mark.parametrize("text", ["", "rmft2.abc", "rmft1.", "rmft1.\u00e4", "hello", "rmft1." + "A" * 5000])
@@ -35,9 +35,18 @@ def test_an_invalid_token_is_refused(text: str) -> None:
         decode_token(text)
 
 
-@pytest.mark.parametrize("form", [
-    "{}", "\n{}\r\n\r\n", "'{}'", "For one host, until then:\n{}\n", "Hi,\nthe token: {} .\nRegards,\nBob", "<{}>",
-    'raftmft join --token "{}" --advertise b'])
+@pytest.mark.parametrize(
+    "form",
+    [
+        "{}",
+        "\n{}\r\n\r\n",
+        "'{}'",
+        "For one host, until then:\n{}\n",
+        "Hi,\nthe token: {} .\nRegards,\nBob",
+        "<{}>",
+        'raftmft join --token "{}" --advertise b',
+    ],
+)
 @pytest.mark.parametrize("folded", ["", "\n", "\n> ", "=\n", " ", "\r\n>> "])
 def test_a_token_is_found_in_wrapped_and_quoted_mail_text(form: str, folded: str) -> None:
     text = encode_token(TOKEN)

@@ -69,6 +69,7 @@ def test_a_session_waits_for_its_last_byte_and_can_be_killed(node: FakeNode, pro
         node.ask(KillSession(session))
         await until(lambda: (session, "killed") in node.ended)
         assert not node.has("new") and not any(partial.size for partial in node.partials.values())
+
     asyncio.run(test())
 
 
@@ -78,6 +79,7 @@ def test_a_waiting_session_is_drained(own_node: FakeNode) -> None:
         await wanted(own_node)
         own_node.ask(Drain(1))
         await until(lambda: [reason for _, reason in own_node.ended] == ["drained"])
+
     asyncio.run(test())
 
 
@@ -96,6 +98,7 @@ def test_a_throttled_reply_is_not_interleaved_with_other_replies(node: FakeNode)
         assert await sftp.stdout.readexactly(990) == DATA[10:], "a limit that is lifted needs no lease"
         await sftp.answer(check)
         await sftp.close()
+
     asyncio.run(asyncio.wait_for(test(), 60))
 
 
@@ -117,4 +120,5 @@ def test_leases_expire_and_an_idle_worker_stops_its_timer() -> None:
         now += LEASE_S / 2
         await until(lambda: pacer._timer is None)
         assert [amount.size for note in notes for amount in note.unused] == [120, 30]
+
     asyncio.run(test())

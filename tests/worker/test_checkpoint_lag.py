@@ -54,9 +54,11 @@ class SlowCommits(Account):
 
 
 @pytest.mark.parametrize("commit_ms", [0, 500, 900, 1500, 5000])
-def test_a_partial_is_at_most_two_seconds_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                 commit_ms: int) -> None:
+def test_a_partial_is_at_most_two_seconds_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commit_ms: int
+) -> None:
     """A client writes a byte at each step. Where commits are fast, it never waits, and each byte is kept in time."""
+
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, commit_ms)
         acknowledged_ms: list[int] = []
@@ -64,16 +66,18 @@ def test_a_partial_is_at_most_two_seconds_behind(tmp_path: Path, monkeypatch: py
             is_acknowledged = node.upload.try_write(len(acknowledged_ms), memoryview(b"x"))
             if is_acknowledged:
                 acknowledged_ms.append(node.now_ms)
-            if not_kept_ms := acknowledged_ms[node.kept_bytes:]:
+            if not_kept_ms := acknowledged_ms[node.kept_bytes :]:
                 assert not_kept_ms[-1] - not_kept_ms[0] < PROMISED_MS
             assert is_acknowledged or commit_ms > 500
             await node.step()
         assert len(node.committed) >= 2 and node.content(node.committed[-1][1]) == b"x" * node.kept_bytes
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
-def test_the_last_write_before_a_pause_is_kept_within_two_seconds(tmp_path: Path,
-                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_last_write_before_a_pause_is_kept_within_two_seconds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, 500)
         await node.step()  # just after a tick, so that it waits longest
@@ -83,11 +87,13 @@ def test_the_last_write_before_a_pause_is_kept_within_two_seconds(tmp_path: Path
             await node.step()
             assert node.now_ms - written_ms < PROMISED_MS
         assert node.content(node.committed[0][1]) == b"only a little"
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
 def test_a_partial_is_at_most_16_mib_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The clock advances only while writes are held back, so no checkpoint is committed before that."""
+
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, STEP_MS)
         upload, piece = node.upload, memoryview(node.rng.randbytes(MAX_DATA))
@@ -97,22 +103,26 @@ def test_a_partial_is_at_most_16_mib_behind(tmp_path: Path, monkeypatch: pytest.
                 await node.step()
             await upload.write(upload.size, piece)
             assert upload.size - node.kept_bytes <= PROMISED_BYTES
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
 def test_a_worker_that_missed_its_ticks_holds_writes_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a stall, the writes that have queued up are handled before the next tick."""
+
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, 0)
         await node.upload.write(0, memoryview(b"before"))
         node.now_ms += PROMISED_MS
         await node.upload.write(6, memoryview(b"after"))
         assert node.kept_bytes == 6
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
 def test_a_timed_checkpoint_waits_for_no_later_save_and_leaves_a_new_tail_to_the_next(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, 0)
         upload = node.upload
@@ -127,6 +137,7 @@ def test_a_timed_checkpoint_waits_for_no_later_save_and_leaves_a_new_tail_to_the
         while node.kept_bytes < upload.size:
             await node.step()
             assert node.now_ms < 1000 + PROMISED_MS
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
@@ -138,4 +149,5 @@ def test_the_checkpoint_interval_grows_when_commits_are_fast(tmp_path: Path, mon
             await node.upload.saves.acknowledged()
             await node.upload.checkpoints._idle()
         assert [manifest.size // MIB for _, manifest in node.committed] == [8, 22]
+
     asyncio.run(asyncio.wait_for(main(), 120))

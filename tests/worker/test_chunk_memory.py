@@ -72,7 +72,8 @@ def test_a_chunk_is_freed_from_memory_while_it_is_being_replicated(tmp_path: Pat
 
 
 def test_a_bounded_number_of_offered_chunks_are_encrypted_only_once(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     keys, encrypted = ContentKeys(), []
     keys.go_by([bytes(32)], encrypts=True)
     encrypt = keys.encrypt
@@ -87,6 +88,7 @@ def test_a_bounded_number_of_offered_chunks_are_encrypted_only_once(
         assert [encrypted.count(content) for content in contents] == [1] * MAX_KEPT_OFFERS + [2, 2]
         for content, (chunk_id, place) in zip(contents, stored, strict=True):
             assert bytes(await reader.content(chunk_id, CHUNK_SIZE, place)) == content
+
     asyncio.run(main())
 
 
@@ -101,4 +103,5 @@ def test_much_unsynced_data_starts_a_sync(tmp_path: Path, monkeypatch: pytest.Mo
         assert not synced.is_set()
         await writer.append(b"more")
         assert await asyncio.to_thread(synced.wait, GUARD_S)
+
     asyncio.run(main())

@@ -65,6 +65,7 @@ def test_a_duplicate_chunk_is_not_stored_again_but_counts_in_the_digest(own_node
         await sftp.write(handle, 100, b"changed")
         await sftp.close_handle(handle)
         assert node.content("third") == data[:100] + b"changed" + data[107:]
+
     run(node, test)
 
 
@@ -79,6 +80,7 @@ def test_a_changed_chunk_between_duplicates_is_stored(own_node: FakeNode) -> Non
         await sftp.put("second", changed)
         assert len(node.ops("chunk.put")) == 7
         assert node.content("second") == changed
+
     run(node, test)
 
 
@@ -90,4 +92,5 @@ def test_repeated_blocks_of_one_upload_are_put_once(own_node: FakeNode) -> None:
         assert len(node.ops("chunk.put")) <= 2 * node.window_chunks
         assert node.content("zeros") == data
         assert node.ops("fs.publish")[-1].digest == blake3(data).hexdigest()
+
     run(node, test)

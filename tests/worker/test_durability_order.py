@@ -160,4 +160,5 @@ def test_a_sequential_upload_that_lacks_memory_stores_each_chunk_once(tmp_path: 
             await upload.write(upload.size, memoryview(account.rng.randbytes(250_000)))
         await upload.publish()
         assert len(account.appended) == 5
+
     asyncio.run(main())

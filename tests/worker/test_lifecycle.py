@@ -56,7 +56,8 @@ def test_a_worker_exits_with_its_parent_even_if_the_link_stays_open(tmp_path: Pa
         "p = subprocess.Popen([sys.executable, '-m', 'raftmft.worker.main', '--link-fd', str(there.fileno()),"
         " '--handover-fd', str(dthere.fileno())], pass_fds=(there.fileno(), dthere.fileno()))\n"
         "socket.send_fds(keep, [b'%d' % p.pid], [link.fileno()])\n"
-        "time.sleep(120)\n")
+        "time.sleep(120)\n"
+    )
     middle = subprocess.Popen([sys.executable, "-c", script], pass_fds=(there.fileno(),))
     body, fds, _, _ = socket.recv_fds(here, 100, 1)
     worker = int(body)
@@ -93,6 +94,7 @@ def test_a_session_is_killed_with_its_partial_kept(own_node: FakeNode) -> None:
             await sftp.stat("/")
         assert (await bystander.stat("/")).mode
         await bystander.close()
+
     asyncio.run(main())
     assert own_node.bytes_of(own_node.partials["anna", key_of("killed")]) == data
     assert own_node.ask(KillSession(4711, "")) == ("ok", None)
@@ -108,6 +110,7 @@ def test_drain_checkpoints_and_ends_everything(own_node: FakeNode) -> None:
         # All but half a second is reserved for the last checkpoints.
         assert await asyncio.to_thread(own_node.ask, Drain(HANG_LIMIT_S + 0.5)) == ("ok", None)
         assert sorted(reason for _, reason in own_node.ended) == ["drained"] * 3
+
     asyncio.run(main())
     for number in range(3):
         assert own_node.bytes_of(own_node.partials["anna", key_of(f"drain{number}")]) == data
@@ -130,6 +133,7 @@ def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
         await busy.close_handle(handle)
         clocked_node.advance(IDLE_S + 1)
         assert await draining == ("ok", None)
+
     asyncio.run(main())
     assert clocked_node.content("finished") == data + data
 
@@ -150,6 +154,7 @@ def test_a_leaving_member_ends_only_idle_connections(clocked_node: FakeNode) -> 
         assert await ask(EndIdle(True, [])) == ("ok", 1)
         await busy.write(handle, 0, b"late")
         await busy.close_handle(handle)
+
     asyncio.run(main())
     assert clocked_node.content("slow") == b"late"
 
@@ -172,13 +177,16 @@ def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) ->
         await other.close_handle(held)
         clocked_node.advance(IDLE_S + 1)
         assert await draining == ("ok", None)
+
     asyncio.run(main())
     assert clocked_node.content("first") == clocked_node.content("second") == b""
 
 
 def test_an_internal_error_that_ends_a_session_is_logged(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    node = FakeNode(tmp_path, changes="from raftmft.protocols.ssh import server; "
-                                      "server.Server.session_requested = lambda self: 1 / 0")
+    node = FakeNode(
+        tmp_path,
+        changes="from raftmft.protocols.ssh import server; server.Server.session_requested = lambda self: 1 / 0",
+    )
     try:
         assert node.sftp("ls", check=False).returncode != 0
         wait_for("the session's end", lambda: node.ended)
@@ -190,8 +198,10 @@ def test_an_internal_error_that_ends_a_session_is_logged(tmp_path: Path, capfd: 
 def test_the_load_is_reported(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 100_000)
     node.sftp(f"put {tmp_path}/s load\nget load {tmp_path}/b\n")
-    load = wait_for("the load", lambda: next(
-        (args for op, args in reversed(node.notes) if op == "load" and args.bytes_out >= len(data)), None))
+    load = wait_for(
+        "the load",
+        lambda: next((args for op, args in reversed(node.notes) if op == "load" and args.bytes_out >= len(data)), None),
+    )
     assert load.bytes_in >= len(data)
 
 
@@ -217,11 +227,16 @@ def test_a_large_upload_stays_small_in_memory(measured_node: FakeNode, tmp_path:
 @pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing")
 def test_rclone(node: FakeNode, tmp_path: Path) -> None:
     (tmp_path / "tree" / "sub").mkdir(parents=True)
-    files = {name: random_file(tmp_path / "tree" / name, size)
-             for name, size in (("a", 1), ("b", 0), ("sub/c", 3_500_001), ("sub/d", 32769))}
+    files = {
+        name: random_file(tmp_path / "tree" / name, size)
+        for name, size in (("a", 1), ("b", 0), ("sub/c", 3_500_001), ("sub/d", 32769))
+    }
     remote = f":sftp,host=127.0.0.1,port={node.port},user=anna,key_file={node.key_file},shell_type=none:rclone"
-    for words in (["copy", tmp_path / "tree", remote], ["check", tmp_path / "tree", remote, "--download"],
-                  ["copy", remote, tmp_path / "back"]):
+    for words in (
+        ["copy", tmp_path / "tree", remote],
+        ["check", tmp_path / "tree", remote, "--download"],
+        ["copy", remote, tmp_path / "back"],
+    ):
         done = subprocess.run(["rclone", "--config", "/dev/null", *words], capture_output=True, timeout=60)
         assert done.returncode == 0, done.stderr.decode()
     for name, data in files.items():
@@ -236,14 +251,20 @@ def test_lftp_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
         sftp = await RawSftp.open(node)
         await sftp.write(await sftp.open_file("lftp", PUT), 0, data[:1_700_000])
         sftp.connection.abort()
+
     asyncio.run(half())
     node.wait_last_ended()
-    connect = (f"ssh -a -x -F /dev/null -i {node.key_file} -o IdentitiesOnly=yes -o BatchMode=yes "
-               f"-o UserKnownHostsFile={node.known_hosts}")
-    script = (f'set sftp:connect-program "{connect}"; set net:max-retries 1; open -p {node.port} -u anna, '
-              f"sftp://127.0.0.1; put -c {tmp_path}/s -o lftp; get lftp -o {tmp_path}/back; bye")
-    done = subprocess.run(["lftp", "-c", script], capture_output=True, timeout=60,
-                          env={**os.environ, "HOME": str(tmp_path)})
+    connect = (
+        f"ssh -a -x -F /dev/null -i {node.key_file} -o IdentitiesOnly=yes -o BatchMode=yes "
+        f"-o UserKnownHostsFile={node.known_hosts}"
+    )
+    script = (
+        f'set sftp:connect-program "{connect}"; set net:max-retries 1; open -p {node.port} -u anna, '
+        f"sftp://127.0.0.1; put -c {tmp_path}/s -o lftp; get lftp -o {tmp_path}/back; bye"
+    )
+    done = subprocess.run(
+        ["lftp", "-c", script], capture_output=True, timeout=60, env={**os.environ, "HOME": str(tmp_path)}
+    )
     assert done.returncode == 0, done.stderr.decode()
     assert node.content("lftp") == data == (tmp_path / "back").read_bytes()
     assert sum(args.length for args in node.ops("chunk.put")[-2:]) < 2_500_000, "it began again"
@@ -256,6 +277,7 @@ def test_openssh_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
         sftp = await RawSftp.open(node)
         await sftp.write(await sftp.open_file("reput", PUT), 0, data[:1_700_000])
         sftp.connection.abort()
+
     asyncio.run(half())
     node.wait_last_ended()
     assert b"reput" not in node.sftp("ls -1\n").stdout
@@ -272,6 +294,7 @@ def _alive(pid: int) -> bool:
 
 def test_a_connection_that_comes_and_goes_between_reports_is_counted(node: FakeNode) -> None:
     """Or its node would count it for ever among those that may still log in."""
+
     def loads() -> int:
         return sum(op == "load" for op, _ in node.notes)
 

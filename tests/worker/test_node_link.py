@@ -72,11 +72,14 @@ def test_replies_find_their_requests_in_any_order() -> None:
         for request in reversed(requests):
             await node.send(wire.success(request.id, ASK, [request.message().session]))
         assert await asyncio.gather(*asked) == [[0], [1], [2], [3], [4]]
+
     run(test)
 
 
-@pytest.mark.parametrize(("status", "kind"), [
-    (wire.REJECTED, Refused), (wire.NO_QUORUM, NoQuorum), (wire.UNKNOWN, OutcomeUnknown), (wire.FAILED, RaftmftError)])
+@pytest.mark.parametrize(
+    ("status", "kind"),
+    [(wire.REJECTED, Refused), (wire.NO_QUORUM, NoQuorum), (wire.UNKNOWN, OutcomeUnknown), (wire.FAILED, RaftmftError)],
+)
 def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
@@ -85,6 +88,7 @@ def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
             await asked
         assert type(caught.value) is kind
         assert not isinstance(caught.value, Refused) or caught.value.code is Code.QUOTA
+
     run(test)
 
 
@@ -98,6 +102,7 @@ def test_a_cancelled_request_is_forgotten() -> None:
         second = asyncio.create_task(link.request(ASK))
         await node.send(wire.success((await node.next()).id, ASK, [2]))
         assert await second == [2] and not lost
+
     run(test)
 
 
@@ -113,11 +118,20 @@ def test_requests_in_progress_are_bounded() -> None:
             await node.next()
         for task in asked:
             task.cancel()
+
     run(test)
 
 
-@pytest.mark.parametrize("end", [b"", b"\xff\xff\xff\xff", frames.encode([9, 9]), frames.encode([2, "load", []]),
-                                 frames.encode([2, "no such message", []])])
+@pytest.mark.parametrize(
+    "end",
+    [
+        b"",
+        b"\xff\xff\xff\xff",
+        frames.encode([9, 9]),
+        frames.encode([2, "load", []]),
+        frames.encode([2, "no such message", []]),
+    ],
+)
 def test_everything_fails_when_the_link_ends(end: bytes) -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
@@ -132,6 +146,7 @@ def test_everything_fails_when_the_link_ends(end: bytes) -> None:
             await link.request(ASK)
         link.notify(LOAD)
         assert lost == ["lost"]
+
     run(test)
 
 
@@ -143,6 +158,7 @@ def test_the_nodes_requests_are_answered() -> None:
         link.notify(LOAD)
         call = await node.next()
         assert call.id is None and call.message() == LOAD
+
     run(test)
 
 
@@ -155,11 +171,13 @@ def test_a_malformed_request_or_reply_fails_alone() -> None:
         with pytest.raises(OutcomeUnknown, match="the reply to chunk.locate is malformed"):
             await asked
         assert not lost
+
     run(test)
 
 
 def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
     """One that is cancelled in the meantime is never sent."""
+
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         link.pause_writing()
         asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(3)]
@@ -170,6 +188,7 @@ def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
         assert [(await node.next()).message() for _ in range(3)] == [LOAD, Remove(0, ()), Remove(2, ())]
         for task in asked:
             task.cancel()
+
     run(test)
 
 
@@ -183,6 +202,7 @@ def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> Non
         assert (await node.next()).message() == LOAD
         await node.send(wire.success(sent[0].id, ASK, []))
         assert (await node.next()).message() == Remove(ASK.LANE.slots, ())
+
     run(test)
 
 
@@ -196,6 +216,7 @@ def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
         link.notify(LOAD)
         assert (await node.next()).message() == LOAD
         assert not any(task.done() for task in asked)
+
     run(test)
 
 
@@ -207,6 +228,7 @@ def test_a_message_that_is_too_large_for_the_node_is_not_sent(caplog) -> None:
             await link.request(CheckKey("ann", bytes(wire.MAX_WORKER_FRAME), ""))
         link.notify(LOAD)
         assert (await node.next()).message() == LOAD
+
     run(test)
 
 
@@ -215,6 +237,7 @@ def test_an_excess_request_of_the_node_fails_alone() -> None:
         link.data_received(b"".join(wire.request(n, Drain(1.5)) for n in range(MAX_IN_PROGRESS + 1)))
         assert not lost
         assert [type(await node.next()) for _ in range(2)] == [wire.Failure, wire.Success]
+
     run(test)
 
 
@@ -222,4 +245,5 @@ def test_a_request_is_answered_whatever_its_handler_raises() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         await node.send(wire.request(1, Drain(0.0)) + wire.request(2, Drain(1.5)))
         assert await node.next() == wire.Failure(1, wire.FAILED, "drain failed inside the worker (OSError)")
+
     run(test)

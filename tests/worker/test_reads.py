@@ -57,6 +57,7 @@ def test_a_damaged_chunk_is_never_served(own_node: FakeNode) -> None:
         assert bad[0].segment == place.segment and bad[0].offset == place.offset
         (end,) = wait_for("the end of the read", lambda: [a for op, a in own_node.notes if op == "read.end"])
         assert end.ending == "failed" and end.sent == 1000
+
     run(own_node, test)
 
 
@@ -75,6 +76,7 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
         own_node._chunk_locate = lambda ids: [None] * len(ids)  # type: ignore[method-assign]
         assert await sftp.read_all("repaired") == data
         assert {args.id for args in own_node.ops("chunk.fetch")} == {ids[1], ids[2]}
+
     run(own_node, test)
     copies.close()
 
@@ -94,6 +96,7 @@ def test_a_read_waits_for_a_content_key_that_the_worker_has_not_received_yet(own
         await asyncio.to_thread(own_node.ask, settings)
         own_node.open_gate("worker.settle")
         assert await reading == data
+
     run(own_node, test)
 
 
@@ -110,6 +113,7 @@ def test_reads_span_chunks_and_stop_at_end_of_file(node: FakeNode) -> None:
         assert await sftp.read(handle, 0, 0) == b""
         await expect(2, "No such file", sftp.write(handle, 0, b"x"))
         await sftp.close_handle(handle)
+
     run(node, test)
 
 
@@ -118,6 +122,7 @@ def test_a_read_that_was_not_closed_is_reported_too(own_node: FakeNode) -> None:
         await put(sftp, "f", b"content")
         handle = await sftp.open_file("f", p.FXF_READ)
         await sftp.read(handle, 0, 4)
+
     run(own_node, test)
     wait_for("the end", lambda: own_node.ended)
     (end,) = [args for op, args in own_node.notes if op == "read.end"]

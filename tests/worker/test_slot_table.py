@@ -94,7 +94,7 @@ def test_manifests_match_the_reference_implementation(seed: int) -> None:
         for step in range(6):
             kind = rng.choice(["set", "set", "extend", "cut"])
             if kind == "cut" and ids:
-                del ids[rng.randrange(len(ids)):]
+                del ids[rng.randrange(len(ids)) :]
                 table.cut(len(ids))
             else:
                 slot = rng.randrange(len(ids)) if kind == "set" and ids else len(ids) + rng.choice([0, 1, 1500])
@@ -131,11 +131,13 @@ def test_rebasing_a_table_discards_its_earlier_changes() -> None:
         table.rebase(Content(store, base))  # type: ignore[arg-type]
         assert await table.manifest(base.size, ZERO, store.store) == base and not store.stored
         assert table.short == {69: CHUNK_SIZE - 5} and not table.has_holes(70) and table.has_holes(71)
+
     asyncio.run(main())
 
 
 def test_checkpoints_rewrite_little_of_the_index_and_keep_few_inline_ids() -> None:
     """At each chunk and twice, as of a slow upload: 16 times as often as a fast one is checkpointed."""
+
     async def main() -> None:
         written, chunks, most = 0, 2 * IDS_PER_INDEX + 100, 0
 

@@ -23,8 +23,12 @@ def api_key() -> None:
 @api_key.command(epilog="Example: raftmft user api-key create acme nightly-export --expires 90d > acme.key")
 @click.argument("name")
 @click.argument("key_name")
-@click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
-              help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
+@click.option(
+    "--expires",
+    type=Moment(LAST_SECOND),
+    metavar="TIME",
+    help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.",
+)
 def create(client: Client, output: str, name: str, key_name: str, expires: str | None) -> None:
     """Create an API key and print it.
 
@@ -43,8 +47,19 @@ def list_keys(client: Client, output: str, name: str) -> None:
     NAME is the user. The time of a key's last use is that of its last login, and is accurate to an hour.
     """
     keys = client.get(f"{route(USER, name)}/api-keys")["api_keys"]
-    print_list(output, keys, ("id", "name", "created", "by", "expires", "last used"), lambda key: (
-        key["id"], key["name"], key["created"], key["by"], key["expires"] or "never", key["last_used"] or "never"))
+    print_list(
+        output,
+        keys,
+        ("id", "name", "created", "by", "expires", "last used"),
+        lambda key: (
+            key["id"],
+            key["name"],
+            key["created"],
+            key["by"],
+            key["expires"] or "never",
+            key["last_used"] or "never",
+        ),
+    )
 
 
 @api_key.command(cls=PreviewedCommand, epilog="Example: raftmft user api-key revoke acme 1042")

@@ -23,8 +23,9 @@ def ban() -> None:
 
 
 @ban.command(epilog="Example: raftmft ban attempts")
-@click.option("--repeated", is_flag=True,
-              help="List the clients that repeat a wrong password or key instead, most recent first.")
+@click.option(
+    "--repeated", is_flag=True, help="List the clients that repeat a wrong password or key instead, most recent first."
+)
 def attempts(client: Client, output: str, repeated: bool) -> None:
     """List the failed logins that count toward a ban.
 
@@ -32,11 +33,19 @@ def attempts(client: Client, output: str, repeated: bool) -> None:
     """
     found = client.get("/api/v1/attempts")
     if repeated:
-        print_list(output, found.get("repeated", []), ("network", "user", "repetitions", "last"), lambda one: (
-            one["network"], one["user"], one["count"], one["last_attempt"]))
+        print_list(
+            output,
+            found.get("repeated", []),
+            ("network", "user", "repetitions", "last"),
+            lambda one: (one["network"], one["user"], one["count"], one["last_attempt"]),
+        )
         return
-    print_list(output, found["attempts"], ("network", "user", "attempts", "until"), lambda one: (
-        one["network"] or "(banned)", one["user"], one["count"], one["until"]))
+    print_list(
+        output,
+        found["attempts"],
+        ("network", "user", "attempts", "until"),
+        lambda one: (one["network"] or "(banned)", one["user"], one["count"], one["until"]),
+    )
     if found.get("repeated") and output != "json":
         click.echo("Some clients repeat a wrong password or key; see raftmft ban attempts --repeated", err=True)
 
@@ -45,18 +54,22 @@ def attempts(client: Client, output: str, repeated: bool) -> None:
 def list_bans(client: Client, output: str) -> None:
     """List the active bans."""
     bans = client.get("/api/v1/bans")["bans"]
-    print_list(output, bans, ("network", "until", "since", "by", "reason"), lambda b: (
-        b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]))
+    print_list(
+        output,
+        bans,
+        ("network", "until", "since", "by", "reason"),
+        lambda b: (b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]),
+    )
 
 
 @ban.command(cls=PreviewedCommand, epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
 @click.argument("network", type=NETWORK)
-@click.option("--ttl", type=Duration(),
-              help="How long the ban lasts, such as 90s, 30m, 12h or 7d.  [default: permanent]")
+@click.option(
+    "--ttl", type=Duration(), help="How long the ban lasts, such as 90s, 30m, 12h or 7d.  [default: permanent]"
+)
 @click.option("--reason", default="", help="The reason for the ban, shown by 'raftmft ban list'.")
 @click.option("--force", is_flag=True, help="Allow a NETWORK that includes loopback or all addresses.")
-def add(client: Client, output: str, preview: Preview, network: str, ttl: int | None, reason: str,
-        force: bool) -> None:
+def add(client: Client, output: str, preview: Preview, network: str, ttl: int | None, reason: str, force: bool) -> None:
     """Ban an address or network, and end its sessions.
 
     NETWORK is an address, or a network such as 192.0.2.0/24. To block it permanently, omit --ttl.

@@ -30,8 +30,10 @@ def show(client: Client, output: str) -> None:
     if output == "json":
         print_json(value)
         return
-    print_table(("of", "second factor", "trash"),
-                [_row("cluster", value), *(_row(f"group {one['name']}", one) for one in value["groups"])])
+    print_table(
+        ("of", "second factor", "trash"),
+        [_row("cluster", value), *(_row(f"group {one['name']}", one) for one in value["groups"])],
+    )
     print_terms({"exempt_users": value["exempt_users"]})
     print_warnings(value["warnings"])
 
@@ -41,13 +43,25 @@ def _row(holder: str, fields: Fields) -> tuple[str, str, str]:
     return holder, factor, value_text(TRASH, fields[TRASH]) if fields[TRASH] else "-"
 
 
-@defaults.command("set", cls=PreviewedCommand,
-                  epilog="Example: raftmft defaults set --group staff --totp-required --trash 30d --dry-run")
+@defaults.command(
+    "set",
+    cls=PreviewedCommand,
+    epilog="Example: raftmft defaults set --group staff --totp-required --trash 30d --dry-run",
+)
 @click.option("--group", metavar="GROUP", help="Set the defaults of this group instead of the cluster's.")
-@click.option("--totp-required/--totp-optional", TOTP_REQUIRED, default=None,
-              help="Whether users need a second factor, also for SFTP and FTPS.")
-@click.option("--trash", TRASH, type=TrashPeriod(), metavar="PERIOD",
-              help="How long deleted and replaced files are kept, such as 30d; 'off' removes the default.")
+@click.option(
+    "--totp-required/--totp-optional",
+    TOTP_REQUIRED,
+    default=None,
+    help="Whether users need a second factor, also for SFTP and FTPS.",
+)
+@click.option(
+    "--trash",
+    TRASH,
+    type=TrashPeriod(),
+    metavar="PERIOD",
+    help="How long deleted and replaced files are kept, such as 30d; 'off' removes the default.",
+)
 def set_defaults(client: Client, output: str, preview: Preview, group: str | None, **terms: Any) -> None:
     """Change the defaults of the cluster or a group.
 

@@ -17,43 +17,86 @@ from raftmft.text.display import counted
 
 PATH = "/api/v1/directories"
 _with_fields = combined(
-    click.option("--server", "servers", multiple=True, metavar="URL",
-                 help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be repeated."),
-    click.option("--kind", type=click.Choice(["ldap", "ad"]),
-                 help="The type of server; ad is Active Directory.  [default: ldap]"),
-    click.option("--plain/--no-plain", default=None,
-                 help="Whether to send passwords to ldap:// servers without TLS.  [default: no-plain]"),
-    click.option("--ca-file", metavar="FILE",
-                 help="PEM file with the servers' CA certificate.  [default: the system's CAs]"),
+    click.option(
+        "--server",
+        "servers",
+        multiple=True,
+        metavar="URL",
+        help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be repeated.",
+    ),
+    click.option(
+        "--kind", type=click.Choice(["ldap", "ad"]), help="The type of server; ad is Active Directory.  [default: ldap]"
+    ),
+    click.option(
+        "--plain/--no-plain",
+        default=None,
+        help="Whether to send passwords to ldap:// servers without TLS.  [default: no-plain]",
+    ),
+    click.option(
+        "--ca-file", metavar="FILE", help="PEM file with the servers' CA certificate.  [default: the system's CAs]"
+    ),
     click.option("--base", metavar="DN", help="The base DN under which to search for users."),
     click.option("--filter", metavar="FILTER", help="An additional LDAP filter that a user's entry must match."),
     click.option("--bind-dn", metavar="DN", help="The service account that searches for users."),
-    click.option("--bind-password-stdin", is_flag=True,
-                 help="Read the service account's password from standard input."),
-    click.option("--bind-pattern", metavar="TEXT",
-                 help="Bind directly as the user, with a DN such as uid={user},dc=example,dc=com."),
-    click.option("--name-attribute", metavar="NAME",
-                 help="The attribute that contains the user name.  [default: uid, or sAMAccountName for ad]"),
-    click.option("--key-attribute", metavar="NAME",
-                 help="The attribute that contains the user's public keys.  [default: sshPublicKey]"),
-    click.option("--display-name-attribute", metavar="NAMES",
-                 help="The attributes that contain the display name; the first with a value is used.  "
-                      "[default: displayName,cn]"),
-    click.option("--email-attribute", metavar="NAMES",
-                 help="The attributes that contain the email address.  [default: mail]"),
+    click.option(
+        "--bind-password-stdin", is_flag=True, help="Read the service account's password from standard input."
+    ),
+    click.option(
+        "--bind-pattern",
+        metavar="TEXT",
+        help="Bind directly as the user, with a DN such as uid={user},dc=example,dc=com.",
+    ),
+    click.option(
+        "--name-attribute",
+        metavar="NAME",
+        help="The attribute that contains the user name.  [default: uid, or sAMAccountName for ad]",
+    ),
+    click.option(
+        "--key-attribute",
+        metavar="NAME",
+        help="The attribute that contains the user's public keys.  [default: sshPublicKey]",
+    ),
+    click.option(
+        "--display-name-attribute",
+        metavar="NAMES",
+        help="The attributes that contain the display name; the first with a value is used.  [default: displayName,cn]",
+    ),
+    click.option(
+        "--email-attribute", metavar="NAMES", help="The attributes that contain the email address.  [default: mail]"
+    ),
     click.option("--group-base", metavar="DN", help="Search for groups under this DN instead of reading memberOf."),
-    click.option("--group-filter", metavar="FILTER",
-                 help="The filter that finds a user's groups, such as (member={dn})."),
-    click.option("--group-map", multiple=True, metavar="GROUP=DN",
-                 help="Put members of the LDAP group DN into the cluster's group GROUP. Can be repeated."),
-    click.option("--require-group/--no-require-group", default=None,
-                 help="Whether only members of a mapped group may log in."),
-    click.option("--template", multiple=True, metavar="FIELD=VALUE",
-                 help="A setting for newly created accounts, such as quota_bytes=10GiB. Can be repeated."),
-    click.option("--cache", "cache_seconds", type=Duration(1, 0), metavar="TIME",
-                 help="How long to cache an answer; 0s disables the cache.  [default: 60s]"),
-    click.option("--timeout", "timeout_seconds", type=Duration(1), metavar="TIME",
-                 help="How long to wait for each server.  [default: 5s]"),
+    click.option(
+        "--group-filter", metavar="FILTER", help="The filter that finds a user's groups, such as (member={dn})."
+    ),
+    click.option(
+        "--group-map",
+        multiple=True,
+        metavar="GROUP=DN",
+        help="Put members of the LDAP group DN into the cluster's group GROUP. Can be repeated.",
+    ),
+    click.option(
+        "--require-group/--no-require-group", default=None, help="Whether only members of a mapped group may log in."
+    ),
+    click.option(
+        "--template",
+        multiple=True,
+        metavar="FIELD=VALUE",
+        help="A setting for newly created accounts, such as quota_bytes=10GiB. Can be repeated.",
+    ),
+    click.option(
+        "--cache",
+        "cache_seconds",
+        type=Duration(1, 0),
+        metavar="TIME",
+        help="How long to cache an answer; 0s disables the cache.  [default: 60s]",
+    ),
+    click.option(
+        "--timeout",
+        "timeout_seconds",
+        type=Duration(1),
+        metavar="TIME",
+        help="How long to wait for each server.  [default: 5s]",
+    ),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 _OF_PERSON = {"display_name": "name", "email": "email"}
@@ -84,8 +127,12 @@ def add(client: Client, output: str, name: str, **given: Any) -> None:
 def list_directories(client: Client, output: str) -> None:
     """List the LDAP directories in the order they are queried."""
     rows = client.get(PATH)["directories"]
-    print_list(output, rows, ("name", "kind", "servers", "cache", "note"), lambda r: (
-        r["name"], r["kind"], " ".join(r["servers"]), f"{r['cache_seconds']}s", r["note"]))
+    print_list(
+        output,
+        rows,
+        ("name", "kind", "servers", "cache", "note"),
+        lambda r: (r["name"], r["kind"], " ".join(r["servers"]), f"{r['cache_seconds']}s", r["note"]),
+    )
 
 
 @directory.command(epilog="Example: raftmft directory show corp")
@@ -98,9 +145,16 @@ def show(client: Client, output: str, name: str) -> None:
     value = client.get(_path(name))
     count = value["ca_certificate"].count("BEGIN")
     shown = value | {"ca_certificate": counted(count, "certificate") if count else "the system's CAs"}
-    say(output, value, "\n".join(
-        f"{field:<18} {one if isinstance(one, str) else json.dumps(one)}" for field, all_ in shown.items()
-        for one in (all_ if isinstance(all_, list) else [all_]) if one != ""))
+    say(
+        output,
+        value,
+        "\n".join(
+            f"{field:<18} {one if isinstance(one, str) else json.dumps(one)}"
+            for field, all_ in shown.items()
+            for one in (all_ if isinstance(all_, list) else [all_])
+            if one != ""
+        ),
+    )
 
 
 @directory.command("set", epilog="Example: raftmft directory set corp --cache 5m")
@@ -146,10 +200,13 @@ def try_directory(client: Client, output: str, name: str, user: str | None, pass
     for server in value["servers"]:
         lines.append(f"{server['url']}: {server['problem'] or 'ok'} ({server['took_ms']} ms)")
         if server["dn"]:
-            lines += [f"  entry  {server['dn']}", f"  groups {', '.join(server['groups']) or 'none'}",
-                      *(f"  {title:<6} {server[field]}" for field, title in _OF_PERSON.items() if server.get(field)),
-                      *(f"  key    {key}" for key in server["keys"]),
-                      *(f"  key left out: {why}" for why in server["bad_keys"])]
+            lines += [
+                f"  entry  {server['dn']}",
+                f"  groups {', '.join(server['groups']) or 'none'}",
+                *(f"  {title:<6} {server[field]}" for field, title in _OF_PERSON.items() if server.get(field)),
+                *(f"  key    {key}" for key in server["keys"]),
+                *(f"  key left out: {why}" for why in server["bad_keys"]),
+            ]
     say(output, value, "\n".join([*lines, *value["problems"]]))
     if not value["ok"]:
         raise SystemExit(FAILED)

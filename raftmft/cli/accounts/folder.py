@@ -36,16 +36,23 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 
     NAME is the name of the new folder. Nobody can access it until you run 'raftmft folder grant'.
     """
-    say(output, client.call("POST", "/api/v1/folders", {"name": name, **given(terms)}),
-        f"folder {name} added; give access to it with raftmft folder grant")
+    say(
+        output,
+        client.call("POST", "/api/v1/folders", {"name": name, **given(terms)}),
+        f"folder {name} added; give access to it with raftmft folder grant",
+    )
 
 
 @folder.command("list", epilog="Example: raftmft folder list")
 def list_folders(client: Client, output: str) -> None:
     """List the shared folders."""
     folders = client.get("/api/v1/folders")["folders"]
-    print_list(output, folders, ("name", "files", "used", "grants", "note"), lambda one: (
-        one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]))
+    print_list(
+        output,
+        folders,
+        ("name", "files", "used", "grants", "note"),
+        lambda one: (one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]),
+    )
 
 
 @folder.command(epilog="Example: raftmft folder show inbox")
@@ -61,8 +68,10 @@ def show(client: Client, output: str, name: str) -> None:
     columns = ["at", "path", "rights"]
     if any(one.get("subdirectory") for one in value["grants"]):
         columns.append("subdirectory")
-    print_table(("who", *columns), [
-        (f"{one['kind']} {one['name']}", *(one.get(column, "") for column in columns)) for one in value["grants"]])
+    print_table(
+        ("who", *columns),
+        [(f"{one['kind']} {one['name']}", *(one.get(column, "") for column in columns)) for one in value["grants"]],
+    )
 
 
 @folder.command("set", epilog="Example: raftmft folder set inbox --max-files 100000")
@@ -95,16 +104,26 @@ def remove(client: Client, output: str, preview: Preview, name: str, force: bool
 @click.argument("name")
 @_user
 @_group
-@click.option("--rights", required=True, metavar="RIGHTS",
-              help=f"Comma-separated rights ({', '.join(WORDS)}) or presets ({', '.join(SETS)}).")
-@click.option("--at", metavar="PATH",
-              help="The path at which users see the folder; / replaces their home.  [default: the current mount point, "
-                   "or /NAME]")
-@click.option("--path", metavar="PATH",
-              help="Apply the rights only to this path inside the folder and everything below it.")
-@click.option("--subdirectory", metavar="TEXT",
-              help="Mount only this directory of the folder, and create it if needed. {user} is replaced by the user's "
-                   "name.  [default: the current setting, or the whole folder]")
+@click.option(
+    "--rights",
+    required=True,
+    metavar="RIGHTS",
+    help=f"Comma-separated rights ({', '.join(WORDS)}) or presets ({', '.join(SETS)}).",
+)
+@click.option(
+    "--at",
+    metavar="PATH",
+    help="The path at which users see the folder; / replaces their home.  [default: the current mount point, or /NAME]",
+)
+@click.option(
+    "--path", metavar="PATH", help="Apply the rights only to this path inside the folder and everything below it."
+)
+@click.option(
+    "--subdirectory",
+    metavar="TEXT",
+    help="Mount only this directory of the folder, and create it if needed. {user} is replaced by the user's "
+    "name.  [default: the current setting, or the whole folder]",
+)
 def grant(client: Client, output: str, name: str, **which: Any) -> None:
     """Give a user or group access to a shared folder.
 

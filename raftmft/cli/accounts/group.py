@@ -38,8 +38,17 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 def list_groups(client: Client, output: str) -> None:
     """List the groups."""
     groups = client.get("/api/v1/groups")["groups"]
-    print_list(output, groups, ("name", "members", "folders", "note"), lambda one: (
-        one["name"], len(one["members"]), ", ".join(sorted({grant["folder"] for grant in one["grants"]})), one["note"]))
+    print_list(
+        output,
+        groups,
+        ("name", "members", "folders", "note"),
+        lambda one: (
+            one["name"],
+            len(one["members"]),
+            ", ".join(sorted({grant["folder"] for grant in one["grants"]})),
+            one["note"],
+        ),
+    )
 
 
 @group.command(epilog="Example: raftmft group show partners")

@@ -15,26 +15,45 @@ from raftmft.errors import RaftmftError
 
 MAX_DAYS = 30
 MAX_LIST_BYTES, BULK_TIMEOUT_S = 1 << 20, 300.0
-_MAIL_STATES = {"waiting": "mail to {} is waiting", "sent": "mail to {} was accepted by the mail server",
-                "failed": "mail to {} has failed; see raftmft event list"}
+_MAIL_STATES = {
+    "waiting": "mail to {} is waiting",
+    "sent": "mail to {} was accepted by the mail server",
+    "failed": "mail to {} has failed; see raftmft event list",
+}
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft user invite --file partners.csv --group partners --dry-run")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option("--file", type=click.Path(dir_okay=False, allow_dash=True),
-              help="A list of email addresses, lines of USER,ADDRESS, or a CSV file as for 'raftmft user import'. "
-                   "Missing users are added. - is standard input.")
+@click.option(
+    "--file",
+    type=click.Path(dir_okay=False, allow_dash=True),
+    help="A list of email addresses, lines of USER,ADDRESS, or a CSV file as for 'raftmft user import'. "
+    "Missing users are added. - is standard input.",
+)
 @click.option("--group", metavar="NAME", help="Invite this group's members. With --file: the group of the new users.")
 @click.option("--protocols", metavar="LIST", help="With --file: the protocols of the new users, like sftp,https.")
 @click.option("--ignore", multiple=True, metavar="COLUMN", help="With --file: ignore this column. Can be repeated.")
 @click.option("--again", is_flag=True, help="Replace the pending invitations of several users.")
 @click.option("--csv", is_flag=True, help="Print the results as CSV, for a mail merge.")
 @click.option("--dry-run", is_flag=True, help="Show the result for each user, without changing anything.")
-@click.option("--ttl", type=Duration(MAX_DAYS), default="7d", show_default=True,
-              help=f"How long the link is valid, at most {MAX_DAYS}d.")
+@click.option(
+    "--ttl",
+    type=Duration(MAX_DAYS),
+    default="7d",
+    show_default=True,
+    help=f"How long the link is valid, at most {MAX_DAYS}d.",
+)
 @click.option("--link", is_flag=True, help="Print the link instead of mailing it.")
-def invite(client: Client, output: str, names: tuple[str, ...], file: str | None, ttl: int, link: bool, csv: bool,
-           **choices: Any) -> None:
+def invite(
+    client: Client,
+    output: str,
+    names: tuple[str, ...],
+    file: str | None,
+    ttl: int,
+    link: bool,
+    csv: bool,
+    **choices: Any,
+) -> None:
     """Invite users to choose a password or submit a key.
 
     Each user gets a link by mail, which works once. If it cannot be mailed, it is printed.
@@ -52,8 +71,9 @@ def invite(client: Client, output: str, names: tuple[str, ...], file: str | None
     body = {"ttl": f"{ttl}s", "link": link, **{key: value for key, value in choices.items() if value}}
     if len(names) == 1 and not csv and body.keys() <= {"ttl", "link", "dry_run"}:
         if choices["dry_run"]:  # The preview would skip a user whom the command invites.
-            raise click.UsageError("A single user is always invited; use --dry-run with several names, --file or "
-                                   "--group.")
+            raise click.UsageError(
+                "A single user is always invited; use --dry-run with several names, --file or --group."
+            )
         _invite_one(client, output, names[0], body)
     else:
         body |= {"list": read_text(file, other="cp1252", most_bytes=MAX_LIST_BYTES)} if file else {"names": names}
@@ -73,9 +93,13 @@ def _invite_many(client: Client, output: str, body: dict[str, Any]) -> None:
         if output == "csv":
             click.echo(report["csv"], nl=False)
         else:
-            print_table(("user", "email", "account", "result", "detail"), [
-                (row["user"], row["email"], "new" if row["added"] else "", row["result"], row["detail"])
-                for row in report["rows"]])
+            print_table(
+                ("user", "email", "account", "result", "detail"),
+                [
+                    (row["user"], row["email"], "new" if row["added"] else "", row["result"], row["detail"])
+                    for row in report["rows"]
+                ],
+            )
             for row in report["rows"]:
                 if row["url"]:  # A table would wrap it.
                     click.echo(f"{row['user']}: {row['url']}")

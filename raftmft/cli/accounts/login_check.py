@@ -12,15 +12,24 @@ from raftmft.cli.common.terms import route
 from raftmft.core.identity.access.fields import USER
 from raftmft.text.display import one_line
 
-_HEADLINES = {"admitted": "can log in{}", "depends": "can log in{} under the conditions below",
-              "refused": "cannot log in{}"}
+_HEADLINES = {
+    "admitted": "can log in{}",
+    "depends": "can log in{} under the conditions below",
+    "refused": "cannot log in{}",
+}
 _COLUMNS = ("last refused", "protocol", "address", "count", "cause")
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft user refusals acme")
 @click.argument("name", required=False)
-@click.option("--limit", type=click.IntRange(1, 1000), default=200, show_default=True, metavar="N",
-              help="The maximum number of entries.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    default=200,
+    show_default=True,
+    metavar="N",
+    help="The maximum number of entries.",
+)
 def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
     """List recent refused logins and their causes.
 
@@ -32,8 +41,9 @@ def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
     except NotFound as error:
         if "there is no route" not in str(error):
             raise
-        raise NotFound("this node's version cannot list refusals; upgrade it, or run "
-                       "raftmft audit query --kind login_refused") from None
+        raise NotFound(
+            "this node's version cannot list refusals; upgrade it, or run raftmft audit query --kind login_refused"
+        ) from None
     print_list(output, value["refusals"], ("user", *_COLUMNS), lambda one: (one["user"], *_refusal_row(one)))
     if value["more"]:
         click.echo("there are older entries; raise --limit, or name a user", err=True)
@@ -53,15 +63,25 @@ def print_login_check(check: dict[str, Any]) -> None:
     """Prints the verdicts, reasons, refusals and bans. A protocol that is not allowed gets no further reasons."""
     source = f" from {check['address']}" if check["address"] else ""
     click.echo(f"\n{one_line(check['user'])} {_HEADLINES[check['verdict']].format(source)}.")
-    print_table(("protocol", "login", "with"), [
-        (one["label"], one["verdict"] if one["allowed"] else "not allowed",
-         ", ".join(way["credential"] for way in one["credentials"] if way["verdict"] != "refused") or "-")
-        for one in check["protocols"]])
+    print_table(
+        ("protocol", "login", "with"),
+        [
+            (
+                one["label"],
+                one["verdict"] if one["allowed"] else "not allowed",
+                ", ".join(way["credential"] for way in one["credentials"] if way["verdict"] != "refused") or "-",
+            )
+            for one in check["protocols"]
+        ],
+    )
     if check["reasons"]:
         click.echo()
     for reason in check["reasons"]:
-        labels = [one["label"] for one in check["protocols"]
-                  if one["name"] in reason["protocols"] and (one["allowed"] or reason["code"] == "protocol")]
+        labels = [
+            one["label"]
+            for one in check["protocols"]
+            if one["name"] in reason["protocols"] and (one["allowed"] or reason["code"] == "protocol")
+        ]
         if labels:
             _print_with_fix(f"{', '.join(labels)}: {reason['text']}", reason["fix"])
     if check["refusals"]:
@@ -73,8 +93,11 @@ def print_login_check(check: dict[str, Any]) -> None:
     for ban in check["bans"]:
         if ban["fix"] not in fixes:
             until = f" until {second(ban['until'])}" if ban["until"] else ""
-            whose = ("The user has logged in from there." if ban["has_logged_in"]
-                     else "Only refused logins came from there, so confirm that the address is the user's.")
+            whose = (
+                "The user has logged in from there."
+                if ban["has_logged_in"]
+                else "Only refused logins came from there, so confirm that the address is the user's."
+            )
             _print_with_fix(f"{ban['network']} is banned{until}. {whose}", ban["fix"])
 
 

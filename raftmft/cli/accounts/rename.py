@@ -14,8 +14,11 @@ from raftmft.core.identity.access.fields import USER
 @click.command(cls=PreviewedCommand, epilog="Example: raftmft user rename acme globex --dry-run")
 @click.argument("name")
 @click.argument("new_name")
-@click.option("--email", metavar="ADDRESS",
-              help="Also set this email address. By default, the address changes only if it is the old name.")
+@click.option(
+    "--email",
+    metavar="ADDRESS",
+    help="Also set this email address. By default, the address changes only if it is the old name.",
+)
 def rename(client: Client, output: str, preview: Preview, name: str, new_name: str, email: str | None) -> None:
     """Give a user another name.
 

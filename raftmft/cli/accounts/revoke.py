@@ -17,11 +17,15 @@ _ENDED = {"sessions": "session", "keys": "SSH key", "api_keys": "API key", "link
 
 @click.command(cls=PreviewedCommand, epilog="Example: raftmft user revoke acme --remove-password")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True,
-              help="Also set a new password, from standard input. On a terminal, you are prompted for it.")
+@click.option(
+    "--password-stdin",
+    is_flag=True,
+    help="Also set a new password, from standard input. On a terminal, you are prompted for it.",
+)
 @click.option("--remove-password", is_flag=True, help="Also remove the password.")
-def revoke(client: Client, output: str, preview: Preview, name: str, password_stdin: bool,
-           remove_password: bool) -> None:
+def revoke(
+    client: Client, output: str, preview: Preview, name: str, password_stdin: bool, remove_password: bool
+) -> None:
     """End a user's sessions, keys and links at once.
 
     Use this if the account NAME may be compromised. It ends all sessions and web sign-ins, and deletes all SSH keys,
@@ -30,8 +34,13 @@ def revoke(client: Client, output: str, preview: Preview, name: str, password_st
     """
     if password_stdin and remove_password:
         raise click.UsageError("give either --password-stdin or --remove-password.")
-    preview.confirm("user revoke", f"Revoke the access of {name}?", name=name, new_password=password_stdin,
-                    remove_password=remove_password)
+    preview.confirm(
+        "user revoke",
+        f"Revoke the access of {name}?",
+        name=name,
+        new_password=password_stdin,
+        remove_password=remove_password,
+    )
     body = {"password": new_password()} if password_stdin else {"remove_password": remove_password}
     value = client.call("POST", f"{route(USER, name)}/revoke", body)
     exit_if_json(output, value)

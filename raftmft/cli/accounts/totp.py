@@ -23,9 +23,11 @@ def totp() -> None:
 
 @totp.command(epilog="Example: raftmft user totp enable acme --seed-file acme.seed")
 @click.argument("name")
-@click.option("--seed-file", type=click.Path(exists=True, dir_okay=False),
-              help="Use the existing seed in this file, given in base32 or as an otpauth:// URI.  [default: generate a "
-                   "seed]")
+@click.option(
+    "--seed-file",
+    type=click.Path(exists=True, dir_okay=False),
+    help="Use the existing seed in this file, given in base32 or as an otpauth:// URI.  [default: generate a seed]",
+)
 def enable(client: Client, output: str, name: str, seed_file: str | None) -> None:
     """Require one-time codes from a user.
 
@@ -52,8 +54,11 @@ def disable(client: Client, output: str, name: str) -> None:
     """
     value = client.call("DELETE", _path(name))
     exit_if_json(output, value)
-    click.echo(f"second factor of user {name} removed" if value.get("warnings")
-               else f"user {name} no longer needs one-time codes")
+    click.echo(
+        f"second factor of user {name} removed"
+        if value.get("warnings")
+        else f"user {name} no longer needs one-time codes"
+    )
     print_warnings(value.get("warnings", ()))
 
 

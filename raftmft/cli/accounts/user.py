@@ -52,14 +52,20 @@ user.add_command(show)
 user.add_command(refusals)
 
 
-_must_change = click.option("--must-change-password/--may-keep-password", default=None,
-                            help="Whether the user must choose a new password at the next password login.")
+_must_change = click.option(
+    "--must-change-password/--may-keep-password",
+    default=None,
+    help="Whether the user must choose a new password at the next password login.",
+)
 
 
 @user.command(epilog="Example: echo secret | raftmft user add acme --password-stdin --key acme.pub")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True,
-              help="Read the password from standard input as one line. On a terminal, you are prompted for it.")
+@click.option(
+    "--password-stdin",
+    is_flag=True,
+    help="Read the password from standard input as one line. On a terminal, you are prompted for it.",
+)
 @click.option(
     "--key",
     "keys",
@@ -84,29 +90,39 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     click.echo(f"user {name} added")
     print_warnings(value.get("warnings", ()))
     if not keys and not password_stdin and body.get("protocols") != "as2":
-        step = (f"invite the user: raftmft user invite {shlex.quote(name)}" if body.get("email")
-                else f"add a key: raftmft user key add {shlex.quote(name)} FILE")
+        step = (
+            f"invite the user: raftmft user invite {shlex.quote(name)}"
+            if body.get("email")
+            else f"add a key: raftmft user key add {shlex.quote(name)} FILE"
+        )
         click.echo(f"{name} cannot log in yet, except with a certificate; {step}", err=True)
 
 
 @user.command("list", epilog="Example: raftmft user list --unused 90d")
 @click.option("--contains", metavar="TEXT", help="Only users with this text in their name, display name or address.")
-@click.option("--unused", type=Duration(),
-              help="Only users without a session, a run of a pull job or a visit to a link in this period, like 90d. "
-                   "Accounts that were created in the period are omitted.")
+@click.option(
+    "--unused",
+    type=Duration(),
+    help="Only users without a session, a run of a pull job or a visit to a link in this period, like 90d. "
+    "Accounts that were created in the period are omitted.",
+)
 def list_users(client: Client, output: str, contains: str | None, unused: int | None) -> None:
     """List the users."""
     users = client.get("/api/v1/users", contains=contains, unused_s=unused)["users"]
     used = [field for field in ("display_name", "email") if any(u.get(field) for u in users)]
-    print_list(output, users, (*COLUMNS, *map(label, used)),
-               lambda u: (*user_row(u), *(u[field] or "-" for field in used)))
+    print_list(
+        output, users, (*COLUMNS, *map(label, used)), lambda u: (*user_row(u), *(u[field] or "-" for field in used))
+    )
 
 
 @user.command(epilog="Example: raftmft user sheet acme --address files.example.com:22 > acme.txt")
 @click.argument("name")
-@click.option("--address", metavar="HOST[:PORT]",
-              help="The address that the partner connects to, such as that of a load balancer.  [default: the option "
-                   "sftp.public_address, or the members' addresses]")
+@click.option(
+    "--address",
+    metavar="HOST[:PORT]",
+    help="The address that the partner connects to, such as that of a load balancer.  [default: the option "
+    "sftp.public_address, or the members' addresses]",
+)
 def sheet(client: Client, output: str, name: str, address: str | None) -> None:
     """Print a connection sheet to send to a partner.
 
@@ -122,8 +138,11 @@ def sheet(client: Client, output: str, name: str, address: str | None) -> None:
 
 @user.command("set", epilog="Example: raftmft user set acme --quota 100GiB --max-sessions 8")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True,
-              help="Read the new password from standard input as one line. On a terminal, you are prompted for it.")
+@click.option(
+    "--password-stdin",
+    is_flag=True,
+    help="Read the new password from standard input as one line. On a terminal, you are prompted for it.",
+)
 @click.option("--read-only/--read-write", default=None, help="Whether the user is limited to listing and downloading.")
 @_must_change
 @term_options(USER)
@@ -190,10 +209,19 @@ def key() -> None:
 @key.command("add", epilog="Example: raftmft user key add acme acme.pub --from 192.0.2.0/24 --expires 2027-03-01")
 @click.argument("name")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
-@click.option("--from", "source", type=Networks(), metavar="NETWORKS",
-              help="Accept the key only from these networks, such as 192.0.2.0/24,!192.0.2.7.")
-@click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
-              help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
+@click.option(
+    "--from",
+    "source",
+    type=Networks(),
+    metavar="NETWORKS",
+    help="Accept the key only from these networks, such as 192.0.2.0/24,!192.0.2.7.",
+)
+@click.option(
+    "--expires",
+    type=Moment(LAST_SECOND),
+    metavar="TIME",
+    help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.",
+)
 def add_key(client: Client, output: str, name: str, file: str, source: str | None, expires: str | None) -> None:
     """Add public keys to a user.
 
@@ -234,8 +262,11 @@ def list_keys(client: Client, output: str, name: str) -> None:
     """
     keys = client.get(f"/api/v1/users/{quote(name, safe='')}/keys")["keys"]
     exit_if_json(output, keys)
-    rows = [(kind, bits, k["fingerprint"], comment, key_limits_text(k) if k["from"] or k["expires"] else "")
-            for k in keys for kind, bits, comment in [described(k["key"])]]
+    rows = [
+        (kind, bits, k["fingerprint"], comment, key_limits_text(k) if k["from"] or k["expires"] else "")
+        for k in keys
+        for kind, bits, comment in [described(k["key"])]
+    ]
     count = 5 if any(row[-1] for row in rows) else 4
     print_table(("type", "bits", "fingerprint", "comment", "limits")[:count], [row[:count] for row in rows])
 

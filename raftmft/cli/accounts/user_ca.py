@@ -42,8 +42,12 @@ def add(client: Client, output: str, file: str, name: str | None) -> None:
 def list_cas(client: Client, output: str) -> None:
     """List the certificate authorities and their revocations."""
     rows = client.get(PATH)["user_cas"]
-    print_list(output, rows, ("name", "fingerprint", "since", "by", "revoked"), lambda r: (
-        r["name"], r["fingerprint"], r["since"], r["by"], ", ".join(r["revoked"])))
+    print_list(
+        output,
+        rows,
+        ("name", "fingerprint", "since", "by", "revoked"),
+        lambda r: (r["name"], r["fingerprint"], r["since"], r["by"], ", ".join(r["revoked"])),
+    )
 
 
 @user_ca.command(cls=PreviewedCommand, epilog="Example: raftmft user-ca remove staff")
@@ -60,13 +64,15 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 @user_ca.command(epilog="Example: raftmft user-ca revoke staff --serial 17")
 @click.argument("name")
-@click.option("--serial", type=click.IntRange(min=1), metavar="N",
-              help="Revoke the certificate with this serial number.")
+@click.option(
+    "--serial", type=click.IntRange(min=1), metavar="N", help="Revoke the certificate with this serial number."
+)
 @click.option("--key-id", metavar="TEXT", help="Revoke the certificates with this key ID (ssh-keygen -I).")
 @click.option("--key", metavar="FINGERPRINT", help="Revoke the certificates for the key with this SHA256 fingerprint.")
 @click.option("--lift", is_flag=True, help="Undo the revocation.")
-def revoke(client: Client, output: str, name: str, serial: int | None, key_id: str | None, key: str | None,
-           lift: bool) -> None:
+def revoke(
+    client: Client, output: str, name: str, serial: int | None, key_id: str | None, key: str | None, lift: bool
+) -> None:
     """Revoke user certificates.
 
     Select certificates of the CA NAME with one of --serial, --key-id and --key. Existing sessions continue.

@@ -22,18 +22,27 @@ def oidc() -> None:
     """
 
 
-@oidc.command("set", epilog="Example: raftmft user oidc set https://login.example --client-id files "
-                            "--secret-file secret.txt --claim preferred_username")
+@oidc.command(
+    "set",
+    epilog="Example: raftmft user oidc set https://login.example --client-id files "
+    "--secret-file secret.txt --claim preferred_username",
+)
 @click.argument("issuer")
-@click.option("--client-id", required=True,
-              help="The client ID under which the web client is registered at the provider.")
-@click.option("--secret-file", type=click.Path(),
-              help="File that contains the client secret. Omit it for a public client.")
-@click.option("--claim", required=True,
-              help="The claim that contains the name of an existing user, such as preferred_username or email. Choose "
-                   "one that people cannot change themselves.")
-@click.option("--scope", default="openid profile email", show_default=True,
-              help="The scopes to request from the provider.")
+@click.option(
+    "--client-id", required=True, help="The client ID under which the web client is registered at the provider."
+)
+@click.option(
+    "--secret-file", type=click.Path(), help="File that contains the client secret. Omit it for a public client."
+)
+@click.option(
+    "--claim",
+    required=True,
+    help="The claim that contains the name of an existing user, such as preferred_username or email. Choose "
+    "one that people cannot change themselves.",
+)
+@click.option(
+    "--scope", default="openid profile email", show_default=True, help="The scopes to request from the provider."
+)
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the users' OpenID Connect provider.
 
@@ -62,8 +71,12 @@ def remove(client: Client, output: str) -> None:
 def bindings(client: Client, output: str) -> None:
     """List the identities that are bound to users."""
     found = client.get(f"{_PATH}/bindings")["bindings"]
-    print_list(output, found, ("user", "issuer", "subject", "since"), lambda one: (
-        one["name"], one["issuer"], one["subject"], one["since"]))
+    print_list(
+        output,
+        found,
+        ("user", "issuer", "subject", "since"),
+        lambda one: (one["name"], one["issuer"], one["subject"], one["since"]),
+    )
 
 
 @oidc.command(epilog="Example: raftmft user oidc unbind acme")
@@ -78,6 +91,9 @@ def unbind(client: Client, output: str, name: str) -> None:
 
 def _print_provider(output: str, value: dict[str, Any]) -> None:
     found = value["provider"]
-    text = "no identity provider for users; see raftmft user oidc set --help" if found is None else (
-        f"{found['issuer']}, as client {found['client_id']}\nuser names from the claim {found['claim']}")
+    text = (
+        "no identity provider for users; see raftmft user oidc set --help"
+        if found is None
+        else (f"{found['issuer']}, as client {found['client_id']}\nuser names from the claim {found['claim']}")
+    )
     say(output, value, f"{text}\nredirect URI to allow at the provider: {value['redirect_uri']}")

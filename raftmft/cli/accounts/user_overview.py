@@ -38,7 +38,9 @@ def overview(client: Client, output: str, name: str) -> None:
             click.echo(f"{heading}s: none")
             continue
         click.echo()
-        print_table((heading, "state", "applies by", "description"),
-                    [(one["name"], one["state"], one["reason"], one["text"]) for one in found["items"]])
+        print_table(
+            (heading, "state", "applies by", "description"),
+            [(one["name"], one["state"], one["reason"], one["text"]) for one in found["items"]],
+        )
         if more := found["total"] - len(found["items"]):
             click.echo(f"and {more} more; see raftmft {command} list --user {shlex.quote(name)}")

@@ -39,8 +39,11 @@ def user_row(u: dict[str, Any]) -> tuple[Any, ...]:
 @click.command(cls=NodeCommand, epilog="Example: raftmft user show acme --effective /inbox/a.csv")
 @click.argument("name")
 @click.argument("path", required=False)
-@click.option("--effective", is_flag=True,
-              help="Show the rights and limits that apply, including those from groups, and where each comes from.")
+@click.option(
+    "--effective",
+    is_flag=True,
+    help="Show the rights and limits that apply, including those from groups, and where each comes from.",
+)
 @click.option("--address", metavar="IP", help="Check logins from this client address, against networks and bans.")
 def show(client: Client, output: str, name: str, path: str | None, effective: bool, address: str | None) -> None:
     """Show a user, and whether it can log in.
@@ -62,8 +65,10 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
     print_invitation(value)
     for key in value["keys"]:
         click.echo(f"key {key['fingerprint']} {key_limits_text(key)}")
-    print_terms({field: value.get(field) for field in DEFAULTS[USER]},
-                ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"))
+    print_terms(
+        {field: value.get(field) for field in DEFAULTS[USER]},
+        ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"),
+    )
     if check is not None:
         print_login_check(check)
 
@@ -73,18 +78,28 @@ def _print_effective(value: dict[str, Any]) -> None:
         who = f"group {', '.join(rule['groups'])}" if rule["groups"] else "user"
         return who if rule["rule"] == rule["path"] else f"{who}, at {rule['rule']}"
 
-    print_table(("path", "folder", "rights", "rule of"), [
-        (rule["path"], rule["folder"] or "(home)",
-         "all" if len(rule["rights"]) == len(WORDS) else ",".join(rule["rights"]) or "none", source(rule))
-        for rule in value["rules"]])
+    print_table(
+        ("path", "folder", "rights", "rule of"),
+        [
+            (
+                rule["path"],
+                rule["folder"] or "(home)",
+                "all" if len(rule["rights"]) == len(WORDS) else ",".join(rule["rights"]) or "none",
+                source(rule),
+            )
+            for rule in value["rules"]
+        ],
+    )
     if "protocols" in value:
         click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
     if value.get("start_directory", "/") != "/":
         print_terms({"start_directory": value["start_directory"]})
     if value["limits"]:
         click.echo()
-        print_table(("limit", "value", "of"), [
-            (label(one["limit"]), value_text(one["limit"], one["value"]), one["of"]) for one in value["limits"]])
+        print_table(
+            ("limit", "value", "of"),
+            [(label(one["limit"]), value_text(one["limit"], one["value"]), one["of"]) for one in value["limits"]],
+        )
 
 
 def key_limits_text(key: dict[str, Any]) -> str:

@@ -17,13 +17,21 @@ from raftmft.cli.connections.options import prompted
 KIND = "identity"
 _ID_HELP = "Your AS2 ID, which is case-sensitive."
 _key_options = combined(
-    click.option("--certificate-file", metavar="FILE", help="Import a certificate in PEM, DER, PKCS #7 or PKCS #12 "
-                                                            "format. Default: generate a self-signed one."),
+    click.option(
+        "--certificate-file",
+        metavar="FILE",
+        help="Import a certificate in PEM, DER, PKCS #7 or PKCS #12 format. Default: generate a self-signed one.",
+    ),
     click.option("--key-file", metavar="FILE", help="Its RSA private key, unless the certificate's file contains it."),
     click.option("--passphrase-file", metavar="FILE", help="A file with the key's passphrase, or - to type it."),
     click.option("--bits", type=click.Choice([2048, 3072, 4096]), help="The size of a generated key. Default: 3072."),
-    click.option("--days", type=click.IntRange(1, 3660), metavar="N",
-                 help="How long a generated certificate is valid. Default: 730."))
+    click.option(
+        "--days",
+        type=click.IntRange(1, 3660),
+        metavar="N",
+        help="How long a generated certificate is valid. Default: 730.",
+    ),
+)
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft as2 identity add main --id EXAMPLE")
@@ -34,9 +42,15 @@ def identity() -> None:
     """
 
 
-certificate = add_shared_commands(identity, KIND, "main", (
-    "All certificates of an identity decrypt, and the active one signs. For a rollover, add a certificate, send it to "
-    "your partners, activate it at the agreed time, and later remove the old one."))
+certificate = add_shared_commands(
+    identity,
+    KIND,
+    "main",
+    (
+        "All certificates of an identity decrypt, and the active one signs. For a rollover, add a certificate, send it to "
+        "your partners, activate it at the agreed time, and later remove the old one."
+    ),
+)
 
 
 @identity.command(epilog="Example: raftmft as2 identity add main --id EXAMPLE")
@@ -69,8 +83,10 @@ def list_identities(client: Client, output: str) -> None:
     """List the identities."""
     found = client.get(route(KIND))["identities"]
     exit_if_json(output, found)
-    print_table(("name", "as2 id", "partners", "expires"),
-                [(one["name"], one["id"], len(one["used_by"]), first_expiry(one)) for one in found])
+    print_table(
+        ("name", "as2 id", "partners", "expires"),
+        [(one["name"], one["id"], len(one["used_by"]), first_expiry(one)) for one in found],
+    )
     print_problems(KIND, "needs attention", *found)
 
 
@@ -97,12 +113,19 @@ def add_certificate(client: Client, output: str, name: str, **values: Any) -> No
     The identity NAME decrypts with it immediately, and signs the receipts for those messages with it. It signs
     everything else with it once you activate it, or once the active certificate has expired.
     """
-    save(client, output, "POST", route(KIND, name, "certificates"), _with_files(**values),
-         "certificate added; once your partners have it, run raftmft as2 identity certificate activate")
+    save(
+        client,
+        output,
+        "POST",
+        route(KIND, name, "certificates"),
+        _with_files(**values),
+        "certificate added; once your partners have it, run raftmft as2 identity certificate activate",
+    )
 
 
-def _with_files(certificate_file: str | None, key_file: str | None, passphrase_file: str | None,
-                **values: Any) -> dict[str, Any]:
+def _with_files(
+    certificate_file: str | None, key_file: str | None, passphrase_file: str | None, **values: Any
+) -> dict[str, Any]:
     if passphrase_file:
         if not (certificate_file or key_file):
             raise click.UsageError("--passphrase-file is for an imported key; also give --certificate-file.")

@@ -30,8 +30,9 @@ def message() -> None:
 @click.option("--state", type=click.Choice(STATES), help="Only messages in this state.")
 @click.option("--name", metavar="GLOB", help="Only files whose name matches, such as '*.edi'.")
 @click.option("--before", type=click.IntRange(1), metavar="ID", help="Only messages that are older than this one.")
-@click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True,
-              help="The maximum number of messages.")
+@click.option(
+    "--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="The maximum number of messages."
+)
 def list_messages(client: Client, output: str, before: int | None, limit: int, **filters: str | None) -> None:
     """List received and sent messages, newest first.
 
@@ -44,9 +45,22 @@ def list_messages(client: Client, output: str, before: int | None, limit: int, *
         if (before := page["next"]) is None:
             break
     exit_if_json(output, {"messages": found, "next": before})
-    print_table(("id", "time", "direction", "partner", "name", "size", "state", "message-id"), [
-        (one["id"], second(one["time"]), one["direction"], one["partner"], one["name"], size_text(one["size"]),
-         one["state"], one["message_id"]) for one in found])
+    print_table(
+        ("id", "time", "direction", "partner", "name", "size", "state", "message-id"),
+        [
+            (
+                one["id"],
+                second(one["time"]),
+                one["direction"],
+                one["partner"],
+                one["name"],
+                size_text(one["size"]),
+                one["state"],
+                one["message_id"],
+            )
+            for one in found
+        ],
+    )
     if before:
         click.echo(f"there may be older messages: continue with --before {before}", err=True)
 
@@ -62,11 +76,22 @@ def show(client: Client, output: str, id_: str) -> None:
     exit_if_json(output, one)
     ours, theirs = one["our_id"], f"{one['their_id']} (partner {one['partner']})"
     sender, recipient = (theirs, ours) if one["direction"] == IN else (ours, theirs)
-    facts = {"message": one["id"], "state": one["state"] + (one["detail"] and f": {one['detail']}"),
-             "time": one["time"], "from": sender, "to": recipient, "Message-ID": f"<{one['message_id']}>",
-             "file": f"{one['name']} ({size_text(one['size'])})", "protection": one["protection"], "MIC": one["mic"],
-             "MDN": one["state_time"] if one["has_mdn"] else "none", "repeats": one["repeats"],
-             "content": CONTENT_STATES[one["content"]], "transfer": one["transfer"], "event": one["event"]}
+    facts = {
+        "message": one["id"],
+        "state": one["state"] + (one["detail"] and f": {one['detail']}"),
+        "time": one["time"],
+        "from": sender,
+        "to": recipient,
+        "Message-ID": f"<{one['message_id']}>",
+        "file": f"{one['name']} ({size_text(one['size'])})",
+        "protection": one["protection"],
+        "MIC": one["mic"],
+        "MDN": one["state_time"] if one["has_mdn"] else "none",
+        "repeats": one["repeats"],
+        "content": CONTENT_STATES[one["content"]],
+        "transfer": one["transfer"],
+        "event": one["event"],
+    }
     for label, value in facts.items():
         if value:
             click.echo(f"{label + ':':<12}{one_line(str(value))}")
@@ -74,8 +99,12 @@ def show(client: Client, output: str, id_: str) -> None:
 
 @message.command(epilog="Example: raftmft as2 message export 1234 --file evidence.zip")
 @click.argument("id_", metavar="ID")
-@click.option("--file", "target", type=click.Path(dir_okay=False),
-              help="The ZIP archive to create.  [default: as2-message-ID.zip]")
+@click.option(
+    "--file",
+    "target",
+    type=click.Path(dir_okay=False),
+    help="The ZIP archive to create.  [default: as2-message-ID.zip]",
+)
 @click.option("--no-content", is_flag=True, help="Omit the file's content.")
 def export(client: Client, output: str, id_: str, target: str | None, no_content: bool) -> None:
     """Export a message, its receipt and both signatures.
@@ -98,8 +127,11 @@ def export(client: Client, output: str, id_: str, target: str | None, no_content
         raise RaftmftError(f"cannot write {path}: {error.strerror}; choose another --file") from None
     if one["content"] != KEPT and not no_content:
         print_warnings([f"the content is {CONTENT_STATES[one['content']]}, so the export does not have it"])
-    say(output, {"file": str(path), "has_content": one["content"] == KEPT and not no_content},
-        f"the evidence of message {one['id']} is in {path}; to check it, unpack it and see README.txt")
+    say(
+        output,
+        {"file": str(path), "has_content": one["content"] == KEPT and not no_content},
+        f"the evidence of message {one['id']} is in {path}; to check it, unpack it and see README.txt",
+    )
 
 
 def _find(client: Client, text: str) -> Any:
@@ -107,6 +139,8 @@ def _find(client: Client, text: str) -> Any:
         return client.get(f"{ROUTE}/{text}")
     found = client.get(ROUTE, message_id=text)["messages"] if text else []
     if len(found) != 1:
-        raise RaftmftError(f"{'several messages have' if found else 'no message has'} the Message-ID "
-                           f"'{clipped(text)}'; give an ID from raftmft as2 message list")
+        raise RaftmftError(
+            f"{'several messages have' if found else 'no message has'} the Message-ID "
+            f"'{clipped(text)}'; give an ID from raftmft as2 message list"
+        )
     return found[0]

@@ -15,28 +15,54 @@ from raftmft.cli.common.terms import print_problems, print_terms
 KIND = "partner"
 _ID_HELP = "The partner's AS2 ID, which is case-sensitive."
 _FILE_HELP = "The partner's certificate in PEM, DER or PKCS #7 format. The CAs of a chain are ignored."
-_USAGE = click.option("--usage", type=click.Choice(["both", "signing", "encryption"]),
-                      help="What the partner uses the certificate for. Default: what the certificate declares.")
+_USAGE = click.option(
+    "--usage",
+    type=click.Choice(["both", "signing", "encryption"]),
+    help="What the partner uses the certificate for. Default: what the certificate declares.",
+)
 _settings = combined(
     click.option("--identity", metavar="NAME", help="Your identity for this partner. Default: the only one."),
-    click.option("--user", metavar="NAME", help="Received files are uploads of this user, whose protocols must include "
-                                                "as2. Without a user, or with '', you can only send."),
+    click.option(
+        "--user",
+        metavar="NAME",
+        help="Received files are uploads of this user, whose protocols must include "
+        "as2. Without a user, or with '', you can only send.",
+    ),
     click.option("--directory", metavar="PATH", help="Where received files go, as the user sees it. Default: /."),
-    click.option("--if-exists", type=click.Choice(["rename", "replace", "refuse"]),
-                 help="What happens to a received file whose name is taken. Default: rename."),
+    click.option(
+        "--if-exists",
+        type=click.Choice(["rename", "replace", "refuse"]),
+        help="What happens to a received file whose name is taken. Default: rename.",
+    ),
     click.option("--max-size", type=Size(), help="The maximum size of a received message. Default: 4GiB."),
     click.option("--mdn-url", metavar="URL", help="The only URL to which asynchronous receipts (MDNs) go, or 'none'."),
-    click.option("--mdn-ca-file", "mdn_ca", metavar="FILE", help="The CAs to trust for that URL, in PEM, or 'none'.",
-                 callback=lambda _, __, file: file if file in (None, "", "none") else read_text(file, other="cp1252")),
-    click.option("--allow-unsigned/--no-allow-unsigned", default=None,
-                 help="Accept unsigned messages, which anyone who knows the AS2 IDs can forge."),
-    click.option("--allow-unencrypted/--no-allow-unencrypted", default=None,
-                 help="Accept messages that only TLS encrypts."),
-    click.option("--allow-expired/--no-allow-expired", default=None,
-                 help="Keep using the partner's certificates after their expiry."),
-    click.option("--legacy-algorithms/--no-legacy-algorithms", default=None,
-                 help="Also accept SHA-1, MD5, 3DES and short RSA keys."),
-    NOTE)
+    click.option(
+        "--mdn-ca-file",
+        "mdn_ca",
+        metavar="FILE",
+        help="The CAs to trust for that URL, in PEM, or 'none'.",
+        callback=lambda _, __, file: file if file in (None, "", "none") else read_text(file, other="cp1252"),
+    ),
+    click.option(
+        "--allow-unsigned/--no-allow-unsigned",
+        default=None,
+        help="Accept unsigned messages, which anyone who knows the AS2 IDs can forge.",
+    ),
+    click.option(
+        "--allow-unencrypted/--no-allow-unencrypted", default=None, help="Accept messages that only TLS encrypts."
+    ),
+    click.option(
+        "--allow-expired/--no-allow-expired",
+        default=None,
+        help="Keep using the partner's certificates after their expiry.",
+    ),
+    click.option(
+        "--legacy-algorithms/--no-legacy-algorithms",
+        default=None,
+        help="Also accept SHA-1, MD5, 3DES and short RSA keys.",
+    ),
+    NOTE,
+)
 _EXAMPLE = "Example: raftmft as2 partner add acme --id ACME --certificate-file acme.crt --user acme"
 
 
@@ -48,9 +74,15 @@ def partner() -> None:
     """
 
 
-certificate = add_shared_commands(partner, KIND, "acme", (
-    "All unexpired signing certificates of a partner are accepted, and messages are encrypted to the active one. For "
-    "a rollover, add the new certificate, activate it at the agreed time, and later remove the old one."))
+certificate = add_shared_commands(
+    partner,
+    KIND,
+    "acme",
+    (
+        "All unexpired signing certificates of a partner are accepted, and messages are encrypted to the active one. For "
+        "a rollover, add the new certificate, activate it at the agreed time, and later remove the old one."
+    ),
+)
 
 
 @partner.command(epilog=_EXAMPLE)
@@ -65,8 +97,14 @@ def add(client: Client, output: str, certificate_file: str | None, **values: Any
     NAME identifies it in this cluster. Confirm the printed fingerprint with the partner, and send it the output of
     'raftmft as2 partner sheet'.
     """
-    save(client, output, "POST", route(KIND), values | {"certificate": encoded(certificate_file)},
-         f"AS2 partner {values['name']} added")
+    save(
+        client,
+        output,
+        "POST",
+        route(KIND),
+        values | {"certificate": encoded(certificate_file)},
+        f"AS2 partner {values['name']} added",
+    )
 
 
 @partner.command("set", epilog="Example: raftmft as2 partner set acme --directory /orders")
@@ -86,9 +124,13 @@ def list_partners(client: Client, output: str) -> None:
     """List the partners, and recent requests with unknown IDs."""
     found = client.get(route(KIND))["partners"]
     exit_if_json(output, found)
-    print_table(("name", "as2 id", "identity", "user", "connections", "expires"), [
-        (one["name"], one["id"], one["identity"], one["user"], ", ".join(one["used_by"]), first_expiry(one))
-        for one in found])
+    print_table(
+        ("name", "as2 id", "identity", "user", "connections", "expires"),
+        [
+            (one["name"], one["id"], one["identity"], one["user"], ", ".join(one["used_by"]), first_expiry(one))
+            for one in found
+        ],
+    )
     print_problems(KIND, "needs attention", *found)
     _print_unknown_senders(client)
 
@@ -102,12 +144,30 @@ def show(client: Client, output: str, name: str) -> None:
     """
     one = client.get(route(KIND, name))
     exit_if_json(output, one)
-    print_terms({
-        "name": one["name"], "AS2 ID": one["id"], "identity": one["identity"],
-        "user": one["user"] or "none, so its messages are refused", "connections": ", ".join(one["used_by"]),
-        "max_size": size_text(one["max_size"]), "MDN URL": one["mdn_url"], "MDN CA": one["mdn_ca"] and "configured",
-        **{key: one[key] for key in ("directory", "if_exists", "allow_unsigned", "allow_unencrypted",
-                                     "allow_expired", "legacy_algorithms", "note")}})
+    print_terms(
+        {
+            "name": one["name"],
+            "AS2 ID": one["id"],
+            "identity": one["identity"],
+            "user": one["user"] or "none, so its messages are refused",
+            "connections": ", ".join(one["used_by"]),
+            "max_size": size_text(one["max_size"]),
+            "MDN URL": one["mdn_url"],
+            "MDN CA": one["mdn_ca"] and "configured",
+            **{
+                key: one[key]
+                for key in (
+                    "directory",
+                    "if_exists",
+                    "allow_unsigned",
+                    "allow_unencrypted",
+                    "allow_expired",
+                    "legacy_algorithms",
+                    "note",
+                )
+            },
+        }
+    )
     print_certificates(one)
     print_problems(KIND, "needs attention", one)
     _print_refusals("Refused messages and receipts", one["refusals"])
@@ -121,8 +181,10 @@ def _print_unknown_senders(client: Client) -> None:
 def _print_refusals(title: str, rows: list[dict[str, Any]]) -> None:
     if rows:
         click.echo(f"\n{title}:")
-        print_table(("last refused", "address", "count", "cause"),
-                    [(second(row["last"]), row["address"], row["count"], row["cause"]) for row in rows])
+        print_table(
+            ("last refused", "address", "count", "cause"),
+            [(second(row["last"]), row["address"], row["count"], row["cause"]) for row in rows],
+        )
 
 
 @partner.command(epilog="Example: raftmft as2 partner sheet acme > acme.txt")
@@ -148,5 +210,11 @@ def add_certificate(client: Client, output: str, name: str, certificate_file: st
     valid certificate is active.
     """
     body = {"certificate": encoded(certificate_file), "usage": usage}
-    save(client, output, "POST", route(KIND, name, "certificates"), body,
-         "certificate added; messages are encrypted to the active one, see raftmft as2 partner certificate activate")
+    save(
+        client,
+        output,
+        "POST",
+        route(KIND, name, "certificates"),
+        body,
+        "certificate added; messages are encrypted to the active one, see raftmft as2 partner certificate activate",
+    )

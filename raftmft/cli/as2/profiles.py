@@ -45,9 +45,19 @@ def save(client: Client, output: str, method: str, path: str, values: dict[str, 
 
 def print_certificates(profile: dict[str, Any]) -> None:
     """Prints a table of the certificates."""
-    print_table(("fingerprint", "state", "usage", "expires", "subject"), [
-        (one["fingerprint"], f"{one['state']} {second(one['active_from'])}".strip(), one["usage"], one["expires"][:10],
-         one["subject"]) for one in profile["certificates"]])
+    print_table(
+        ("fingerprint", "state", "usage", "expires", "subject"),
+        [
+            (
+                one["fingerprint"],
+                f"{one['state']} {second(one['active_from'])}".strip(),
+                one["usage"],
+                one["expires"][:10],
+                one["subject"],
+            )
+            for one in profile["certificates"]
+        ],
+    )
 
 
 def first_expiry(profile: dict[str, Any]) -> str:
@@ -58,12 +68,18 @@ def first_expiry(profile: dict[str, Any]) -> str:
 def add_shared_commands(group: click.Group, kind: str, example: str, explanation: str) -> click.Group:
     """Adds `remove` and `certificate` to the group of a kind. Returns `certificate`, which `explanation` describes."""
     words = f"Example: raftmft as2 {kind}"
-    certificate = NodeGroup("certificate", help=f"Add, activate and remove certificates.\n\n{explanation}",
-                            epilog=f"{words} certificate activate {example} 3fa81c07")
+    certificate = NodeGroup(
+        "certificate",
+        help=f"Add, activate and remove certificates.\n\n{explanation}",
+        epilog=f"{words} certificate activate {example} 3fa81c07",
+    )
     group.add_command(certificate)
 
-    @group.command(cls=PreviewedCommand, epilog=f"{words} remove {example} --dry-run",
-                   help=f"Remove an AS2 {kind} that nothing uses.\n\nNAME is the {kind}. Files and evidence are kept.")
+    @group.command(
+        cls=PreviewedCommand,
+        epilog=f"{words} remove {example} --dry-run",
+        help=f"Remove an AS2 {kind} that nothing uses.\n\nNAME is the {kind}. Files and evidence are kept.",
+    )
     @click.argument("name")
     def remove(client: Client, output: str, preview: Preview, name: str) -> None:
         preview.confirm(f"as2 {kind} remove", one_line(f"Remove the AS2 {kind} {name}?"), name=name)
@@ -79,8 +95,14 @@ def add_shared_commands(group: click.Group, kind: str, example: str, explanation
         FINGERPRINT, or its first 8 digits, selects a certificate of NAME. The others are still accepted. To cancel a
         scheduled switch, activate the active certificate again.
         """
-        save(client, output, "POST", route(kind, name, "certificates", fingerprint, "activate"), {"at": at},
-             f"AS2 {kind} {name} changed")
+        save(
+            client,
+            output,
+            "POST",
+            route(kind, name, "certificates", fingerprint, "activate"),
+            {"at": at},
+            f"AS2 {kind} {name} changed",
+        )
 
     @certificate.command("remove", cls=PreviewedCommand, epilog=f"{words} certificate remove {example} 3fa81c07")
     @click.argument("name")

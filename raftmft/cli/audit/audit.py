@@ -44,17 +44,29 @@ def audit() -> None:
 _filters = combined(
     click.option("--user", help="Only records of this user, also under former names."),
     any_holder_option,
-    click.option("--kind", type=_Kind(), metavar="KIND",
-                 help=f"Only records of this kind: {', '.join(KINDS)}. The panel's words are accepted too: "
-                      f"{', '.join(KIND_WORDS)}."),
-    click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."))
+    click.option(
+        "--kind",
+        type=_Kind(),
+        metavar="KIND",
+        help=f"Only records of this kind: {', '.join(KINDS)}. The panel's words are accepted too: "
+        f"{', '.join(KIND_WORDS)}.",
+    ),
+    click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."),
+)
 _times = combined(
-    click.option("--since", type=Moment(back=True), metavar="TIME",
-                 help="Only records from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two "
-                      "hours ago."),
-    click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
-                 help="Only records before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its "
-                      "end."))
+    click.option(
+        "--since",
+        type=Moment(back=True),
+        metavar="TIME",
+        help="Only records from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two hours ago.",
+    ),
+    click.option(
+        "--until",
+        type=Moment(WHOLE_DAY, back=True),
+        metavar="TIME",
+        help="Only records before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its end.",
+    ),
+)
 
 
 def _rooted(path: str | None) -> str | None:
@@ -64,12 +76,19 @@ def _rooted(path: str | None) -> str | None:
 @audit.command(epilog="Example: raftmft audit query --user acme --since 2026-01-31T08:00:00Z -o json")
 @_filters
 @_times
-@click.option("--after", type=click.IntRange(min=0),
-              help="Print the first records after this index instead of the newest. 0 starts at the beginning of the "
-                   "log.")
+@click.option(
+    "--after",
+    type=click.IntRange(min=0),
+    help="Print the first records after this index instead of the newest. 0 starts at the beginning of the log.",
+)
 @click.option("--before", type=click.IntRange(min=0), help="Only records before this index.")
-@click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True,
-              help="Maximum number of records to print.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, MAX_QUERY_RECORDS),
+    default=1000,
+    show_default=True,
+    help="Maximum number of records to print.",
+)
 def query(client: Client, output: str, path: str | None, after: int | None, limit: int, **filters: Any) -> None:
     """Search the audit log.
 
@@ -90,8 +109,12 @@ def query(client: Client, output: str, path: str | None, after: int | None, limi
     if after is not None or not page.get("more"):
         note_removed(page)
     if page.get("more"):
-        click.echo(f"there are older records: continue with --before {records[0]['index']}" if after is None else
-                   f"there are more records: continue with --after {records[-1]['index']}", err=True)
+        click.echo(
+            f"there are older records: continue with --before {records[0]['index']}"
+            if after is None
+            else f"there are more records: continue with --after {records[-1]['index']}",
+            err=True,
+        )
 
 
 def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, Any]) -> dict[str, Any]:
@@ -107,8 +130,14 @@ def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, An
 
 @audit.command(epilog="Example: raftmft audit tail --follow --kind publish")
 @_filters
-@click.option("-n", "--lines", type=click.IntRange(0, MAX_QUERY_RECORDS), default=10, show_default=True,
-              help="Number of recent records to print first.")
+@click.option(
+    "-n",
+    "--lines",
+    type=click.IntRange(0, MAX_QUERY_RECORDS),
+    default=10,
+    show_default=True,
+    help="Number of recent records to print first.",
+)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 def tail(client: Client, output: str, path: str | None, lines: int, follow: bool, **filters: Any) -> None:
     """Print the latest audit records, one per line."""
@@ -147,25 +176,54 @@ def _print_line(record: dict[str, Any], output: str) -> None:
 
 
 @audit.command(epilog="Example: raftmft audit export --file audit.jsonl")
-@click.option("--file", "target", type=click.Path(dir_okay=False),
-              help="The file to write.  [default: standard output]")
-@click.option("--after", type=click.IntRange(min=0), default=0, show_default=True,
-              help="Only records after this index.")
+@click.option(
+    "--file", "target", type=click.Path(dir_okay=False), help="The file to write.  [default: standard output]"
+)
+@click.option(
+    "--after", type=click.IntRange(min=0), default=0, show_default=True, help="Only records after this index."
+)
 @_filters
 @_times
-@click.option("--format", "form", type=click.Choice(list(FORMATS)), default="jsonl", show_default=True,
-              help="jsonl: one JSON record per line, and the only format that can be verified. csv: safe to open in a "
-                   "spreadsheet. cef: for a SIEM.")
-def export(client: Client, output: str, target: str | None, after: int, since: str | None, until: str | None,
-           form: str, user: str | None, any_holder: str | None, kind: str | None, path: str | None) -> None:
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(list(FORMATS)),
+    default="jsonl",
+    show_default=True,
+    help="jsonl: one JSON record per line, and the only format that can be verified. csv: safe to open in a "
+    "spreadsheet. cef: for a SIEM.",
+)
+def export(
+    client: Client,
+    output: str,
+    target: str | None,
+    after: int,
+    since: str | None,
+    until: str | None,
+    form: str,
+    user: str | None,
+    any_holder: str | None,
+    kind: str | None,
+    path: str | None,
+) -> None:
     """Export the audit log.
 
     The jsonl format has the records exactly as they are hashed, with times in milliseconds and members by ID. It can be
     checked without a cluster by 'raftmft audit verify --file FILE'. The file appears only once it is complete. With
     --user, --kind or --path, the export has gaps, so it cannot be checked.
     """
-    done = export_to(client, target, after, form, since=since, until=until, user=user, kind=kind, path=_rooted(path),
-                     any_holder=any_holder)
+    done = export_to(
+        client,
+        target,
+        after,
+        form,
+        since=since,
+        until=until,
+        user=user,
+        kind=kind,
+        path=_rooted(path),
+        any_holder=any_holder,
+    )
     if form == "jsonl" and (user, kind, path) != (None, None, None):
         click.echo("this export has only some records, so raftmft audit verify --file cannot check it", err=True)
     if target is not None:
@@ -185,9 +243,21 @@ def access(client: Client, output: str, folder: str, since: str | None, until: s
         report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
     note_removed(report)
     exit_if_json(output, report)
-    print_table(("user", "account", "may read", "except", "groups", "opens", "in place", "first", "last"), [
-        [one["user"], one["account"], *(", ".join(one[name]) or None for name in ("may_read", "except", "groups")),
-         one["opens"], one["in_place"], one["first"], one["last"]] for one in report["users"]])
+    print_table(
+        ("user", "account", "may read", "except", "groups", "opens", "in place", "first", "last"),
+        [
+            [
+                one["user"],
+                one["account"],
+                *(", ".join(one[name]) or None for name in ("may_read", "except", "groups")),
+                one["opens"],
+                one["in_place"],
+                one["first"],
+                one["last"],
+            ]
+            for one in report["users"]
+        ],
+    )
 
 
 @audit.command(epilog="Example: raftmft audit retention")
@@ -199,9 +269,20 @@ def retention(client: Client, output: str) -> None:
     """
     state = ask(client, "/retention")
     period = f"for {duration_text(state['delete_after_s'])}" if state["delete_after_s"] else "forever"
-    say(output, state, "\n".join(filter(None, (
-        f"audit records and transfers are kept {period}", state["removed"] and state["removed"]["notice"],
-        state["delay"] and f"removal is delayed, because {state['delay']}"))))
+    say(
+        output,
+        state,
+        "\n".join(
+            filter(
+                None,
+                (
+                    f"audit records and transfers are kept {period}",
+                    state["removed"] and state["removed"]["notice"],
+                    state["delay"] and f"removal is delayed, because {state['delay']}",
+                ),
+            )
+        ),
+    )
 
 
 for _command in (key, checkpoint, prove, verify, syslog):

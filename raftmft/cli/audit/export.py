@@ -29,7 +29,8 @@ READ_LIMIT_S = 3600.0
 FORMATS: dict[str, Callable[[Record], str]] = {
     "jsonl": lambda record: json_line(record) + "\n",
     "csv": lambda record: csv_text([[iso(record[name]) if name == "time" else record[name] for name in CSV_COLUMNS]]),
-    "cef": lambda record: cef_line(record, __version__) + "\n"}
+    "cef": lambda record: cef_line(record, __version__) + "\n",
+}
 
 
 def ask(client: Client, route: str, /, **query: Any) -> Any:
@@ -46,8 +47,10 @@ def export_to(client: Client, target: str | None, after: int, form: str, **filte
         return _write(client, sys.stdout.buffer, after, form, filters, lambda text: None)
     part = f"{target}.part"
     try:
-        with (open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as stream,
-              progress("exporting the audit log") as tell):
+        with (
+            open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as stream,
+            progress("exporting the audit log") as tell,
+        ):
             done = _write(client, stream, after, form, filters, tell)
             stream.flush()
             os.fsync(stream.fileno())
@@ -59,8 +62,14 @@ def export_to(client: Client, target: str | None, after: int, form: str, **filte
     return done
 
 
-def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: dict[str, str | None],
-           tell: Callable[[str], None]) -> dict[str, int]:
+def _write(
+    client: Client,
+    stream: IO[bytes],
+    after: int,
+    form: str,
+    filters: dict[str, str | None],
+    tell: Callable[[str], None],
+) -> dict[str, int]:
     through, count, at = -1, 0, after
     while True:
         page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **filters)
@@ -73,8 +82,11 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: di
             stream.write((BOM + csv_text([CSV_COLUMNS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through
         protocols = page.get("protocols", ())  # older nodes do not send them
-        records = [{**record, "protocol": protocol} for record, protocol in zip_longest(page["records"], protocols)
-                   if record["index"] <= through]
+        records = [
+            {**record, "protocol": protocol}
+            for record, protocol in zip_longest(page["records"], protocols)
+            if record["index"] <= through
+        ]
         for record in records:
             stream.write(FORMATS[form](record).encode())
         count += len(records)
@@ -85,8 +97,11 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: di
         at = records[-1]["index"]
 
 
-def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda *_: None,
-                on_removal: Callable[[Removed, int], None] = lambda *_: None) -> dict[str, Any]:
+def verify_file(
+    stream: IO[bytes],
+    each: Callable[[bytes, bytes], None] = lambda *_: None,
+    on_removal: Callable[[Removed, int], None] = lambda *_: None,
+) -> dict[str, Any]:
     """Verifies an export, and returns the result in the form of the API. Raises RaftmftError for a malformed line.
 
     If the export starts in the middle of the log, its first record is trusted. `each` is called with every line and its
@@ -106,8 +121,13 @@ def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda
             from_beginning, expected, first = False, stored, (fields, stored)
         index, previous = fields[0], expected
         if expected != stored:
-            return {"ok": False, "bad_index": index, "count": count, "head": stored.hex(),
-                    "from_beginning": from_beginning}
+            return {
+                "ok": False,
+                "bad_index": index,
+                "count": count,
+                "head": stored.hex(),
+                "from_beginning": from_beginning,
+            }
         each(line_of(fields), stored)
         if first and KIND in fields:
             removed = stated_by(dict(zip(FIELDS, fields, strict=True)))
@@ -133,4 +153,5 @@ def _record(line: bytes, number: int) -> tuple[tuple[Any, ...], bytes]:
         return fields, stored
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise RaftmftError(
-            f"line {number} is not an audit export record; create an export with raftmft audit export") from None
+            f"line {number} is not an audit export record; create an export with raftmft audit export"
+        ) from None

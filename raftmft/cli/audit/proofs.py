@@ -27,8 +27,9 @@ MAX_PROOF_BYTES = 128 << 20
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft audit key")
-@click.option("--renew", is_flag=True,
-              help="Sign with a new key from now on. Keep the old public key to verify what it signed.")
+@click.option(
+    "--renew", is_flag=True, help="Sign with a new key from now on. Keep the old public key to verify what it signed."
+)
 def key(client: Client, output: str, renew: bool) -> None:
     """Print the public key that verifies checkpoints and proofs."""
     told = client.call("POST" if renew else "GET", "/api/v1/audit/key")
@@ -56,18 +57,41 @@ def prove(client: Client, output: str, index: int) -> None:
 
 
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft audit verify --file audit.jsonl")
-@click.option("--file", "source", type=click.File("rb"),
-              help="Verify this export, without contacting a node. Use - for standard input.")
-@click.option("--proof", type=click.File("rb"),
-              help="Verify this output of 'raftmft audit prove', or this receipt, without contacting a node.")
-@click.option("--checkpoint", "earlier", type=click.File("rb"), multiple=True,
-              help="Also verify that the log still begins with the records of this output of 'raftmft audit "
-                   "checkpoint'. Can be repeated.")
-@click.option("--key", "key_files", metavar="FILE", multiple=True,
-              help="File with the output of 'raftmft audit key'. Required with --proof and --checkpoint. If the "
-                   "key was renewed, give one for each checkpoint.")
-def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: IO[bytes] | None,
-           earlier: tuple[IO[bytes], ...], key_files: tuple[str, ...]) -> int:
+@click.option(
+    "--file",
+    "source",
+    type=click.File("rb"),
+    help="Verify this export, without contacting a node. Use - for standard input.",
+)
+@click.option(
+    "--proof",
+    type=click.File("rb"),
+    help="Verify this output of 'raftmft audit prove', or this receipt, without contacting a node.",
+)
+@click.option(
+    "--checkpoint",
+    "earlier",
+    type=click.File("rb"),
+    multiple=True,
+    help="Also verify that the log still begins with the records of this output of 'raftmft audit "
+    "checkpoint'. Can be repeated.",
+)
+@click.option(
+    "--key",
+    "key_files",
+    metavar="FILE",
+    multiple=True,
+    help="File with the output of 'raftmft audit key'. Required with --proof and --checkpoint. If the "
+    "key was renewed, give one for each checkpoint.",
+)
+def verify(
+    client: Client | None,
+    output: str,
+    source: IO[bytes] | None,
+    proof: IO[bytes] | None,
+    earlier: tuple[IO[bytes], ...],
+    key_files: tuple[str, ...],
+) -> int:
     """Verify the audit log, an export or a proof.
 
     Without --file or --proof, this checks the whole hash chain on a node. The exit code is 1 if a record was changed,
@@ -91,18 +115,29 @@ def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: 
     if output == "json":
         print_json(result)
     elif result["ok"]:
-        click.echo(f"the chain of {counted(result['count'], 'record')} is unbroken; the last hash is {result['head']}"
-                   + (f"; {result['removed']['notice']}" if result.get("removed") else
-                      "" if result.get("from_beginning", True) else "; records before the first one are not included")
-                   + (f"; it begins with the {_about(signed)}" if signed else ""))
+        click.echo(
+            f"the chain of {counted(result['count'], 'record')} is unbroken; the last hash is {result['head']}"
+            + (
+                f"; {result['removed']['notice']}"
+                if result.get("removed")
+                else ""
+                if result.get("from_beginning", True)
+                else "; records before the first one are not included"
+            )
+            + (f"; it begins with the {_about(signed)}" if signed else "")
+        )
     else:
-        click.echo(f"the record at index {result['bad_index']} does not match the records before it; compare the "
-                   "members' chains and restore from an intact one", err=True)
+        click.echo(
+            f"the record at index {result['bad_index']} does not match the records before it; compare the "
+            "members' chains and restore from an intact one",
+            err=True,
+        )
     return 0 if result["ok"] else FAILED
 
 
 def _of_export(source: IO[bytes], sizes: list[int]) -> tuple[dict[str, Any], dict[int, str]]:
     """Returns the result of verifying an export, and the Merkle roots of the log at these ascending sizes."""
+
     def keep(line: bytes, chained: bytes) -> None:
         if sizes:
             leaves.write(leaf_of(salt_of(chained), line))
@@ -115,8 +150,10 @@ def _of_export(source: IO[bytes], sizes: list[int]) -> tuple[dict[str, Any], dic
         if sizes and sizes[0] < removed.records:
             raise RaftmftError(f"this export says that {too_old(removed, sizes[0])}")
         if sizes and sizes[-1] < number:  # anyone can append a record to an export
-            raise RaftmftError(f"this export says that {removed.notice}, but no checkpoint covers that removal; add a "
-                               "second --checkpoint that was created just before the export")
+            raise RaftmftError(
+                f"this export says that {removed.notice}, but no checkpoint covers that removal; add a "
+                "second --checkpoint that was created just before the export"
+            )
         leaves.seek(0)
         tree, roots = removed.tree(), {}
         for size in sizes:
@@ -132,8 +169,9 @@ def _of_node(client: Client | None, sizes: list[int]) -> tuple[dict[str, Any], d
         raise click.UsageError("no node specified; give --data-dir or --admin, or an export with --file.")
     with progress("checking the audit log"):
         result = ask(client, "/verify")
-        return result, {size: ask(client, "/proof", records=size)["checkpoint"]["root"]
-                        for size in sizes if result["ok"]}
+        return result, {
+            size: ask(client, "/proof", records=size)["checkpoint"]["root"] for size in sizes if result["ok"]
+        }
 
 
 def _verified(source: IO[bytes], key_file: str) -> tuple[dict[str, Any], list[Record]]:
@@ -155,8 +193,11 @@ def _tell_proven(output: str, signed: dict[str, Any], records: list[Record]) -> 
     if not records:
         raise RaftmftError("this file is a checkpoint, not a proof; pass it with --checkpoint")
     lines = [json_line({**record, "time": iso(record["time"])}) for record in records]
-    say(output, {"ok": True, "checkpoint": signed, "records": records},
-        "\n".join([f"proven to be among the {_about(signed)}:", *lines]))
+    say(
+        output,
+        {"ok": True, "checkpoint": signed, "records": records},
+        "\n".join([f"proven to be among the {_about(signed)}:", *lines]),
+    )
 
 
 def _about(signed: dict[str, Any]) -> str:

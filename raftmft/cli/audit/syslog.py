@@ -23,13 +23,24 @@ def syslog() -> None:
 @click.argument("address")
 @click.option("--ca", required=True, metavar="FILE", help="PEM file with the certificate of the receiver's CA.")
 @click.option("--identity", metavar="FILE", help="PEM file with a client certificate and its private key.")
-@click.option("--format", "form", type=click.Choice(["json", "cef"]), default="json", show_default=True,
-              help="The format of each message.")
-@click.option("--after", type=click.IntRange(min=0), metavar="INDEX",
-              help="Start after this index; 0 sends the whole log.  [default: the previous receiver's position, or the "
-                   "end of the log]")
-def set_receiver(client: Client, output: str, address: str, ca: str, identity: str | None, form: str,
-                 after: int | None) -> None:
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["json", "cef"]),
+    default="json",
+    show_default=True,
+    help="The format of each message.",
+)
+@click.option(
+    "--after",
+    type=click.IntRange(min=0),
+    metavar="INDEX",
+    help="Start after this index; 0 sends the whole log.  [default: the previous receiver's position, or the "
+    "end of the log]",
+)
+def set_receiver(
+    client: Client, output: str, address: str, ca: str, identity: str | None, form: str, after: int | None
+) -> None:
     """Set the syslog receiver.
 
     Each audit record is sent to ADDRESS (HOST:PORT) over TLS, at least once. This replaces any previous receiver.
@@ -37,8 +48,13 @@ def set_receiver(client: Client, output: str, address: str, ca: str, identity: s
     from raftmft.outbound.client_usage import missing_usage
 
     with as_usage_error(ConfigError):
-        body = {"address": address, "ca": read_text(ca, other="cp1252"),
-                "identity": identity and read_text(identity), "format": form, "after": after}
+        body = {
+            "address": address,
+            "ca": read_text(ca, other="cp1252"),
+            "identity": identity and read_text(identity),
+            "format": form,
+            "after": after,
+        }
     _tell(output, client.call("PUT", ROUTE, {name: value for name, value in body.items() if value is not None}))
     if usage := missing_usage(str(body["identity"] or "")):
         print_warnings([usage])

@@ -8,10 +8,19 @@ import click
 
 from raftmft.cli.common.suggestions import CommandGroup
 
-_COMMANDS = {"target": ("target", "target"), "run": ("jobs", "run"), "list": ("snapshots", "list_"),
-             "verify": ("snapshots", "verify"), "prune": ("jobs", "prune"), "jobs": ("jobs", "jobs"),
-             "cancel": ("jobs", "cancel"), "extract": ("extract", "extract"), "create": ("file", "create"),
-             "retry-restore": ("restore_copy", "retry_restore"), "abandon-restore": ("restore_copy", "abandon_restore")}
+_COMMANDS = {
+    "target": ("target", "target"),
+    "run": ("jobs", "run"),
+    "list": ("snapshots", "list_"),
+    "verify": ("snapshots", "verify"),
+    "prune": ("jobs", "prune"),
+    "jobs": ("jobs", "jobs"),
+    "cancel": ("jobs", "cancel"),
+    "extract": ("extract", "extract"),
+    "create": ("file", "create"),
+    "retry-restore": ("restore_copy", "retry_restore"),
+    "abandon-restore": ("restore_copy", "abandon_restore"),
+}
 """Command name -> (its module in this package, attribute)."""
 
 

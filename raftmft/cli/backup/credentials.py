@@ -11,10 +11,17 @@ from raftmft.cli.common.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.text.encodings import line_of
 
-_FIELDS = {"accesskeyid": "access_key", "accesskey": "access_key", "secretaccesskey": "secret_key",
-           "secretkey": "secret_key", "sessiontoken": "session_token"}
-_ASSIGNMENT = re.compile(r"""(?:^|[{,])\s*(?:export\s+)?"?(?:aws_)?(\w+)"?[ \t]*[=:][ \t]*(?:"(.*?)"|'(.*?)'|(\S+))""",
-                         re.IGNORECASE | re.MULTILINE)
+_FIELDS = {
+    "accesskeyid": "access_key",
+    "accesskey": "access_key",
+    "secretaccesskey": "secret_key",
+    "secretkey": "secret_key",
+    "sessiontoken": "session_token",
+}
+_ASSIGNMENT = re.compile(
+    r"""(?:^|[{,])\s*(?:export\s+)?"?(?:aws_)?(\w+)"?[ \t]*[=:][ \t]*(?:"(.*?)"|'(.*?)'|(\S+))""",
+    re.IGNORECASE | re.MULTILINE,
+)
 _SECTION = re.compile(r"^\[(?:profile )?(.+)\][ \t]*$", re.MULTILINE)
 
 
@@ -50,16 +57,21 @@ def s3_credentials(file: str, profile: str = "") -> dict[str, str]:
     """
     text = _profile(file, secret_text(file), profile)
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.lstrip().startswith(("#", ";"))]
-    found = {_FIELDS[name]: "".join(values) for key, *values in _ASSIGNMENT.findall("\n".join(lines))
-             if (name := _plain(key)) in _FIELDS}
+    found = {
+        _FIELDS[name]: "".join(values)
+        for key, *values in _ASSIGNMENT.findall("\n".join(lines))
+        if (name := _plain(key)) in _FIELDS
+    }
     if not found and len(lines) == 2 and "," in lines[0]:
         columns = zip(map(_plain, lines[0].split(",")), lines[1].split(","), strict=False)
         found = {_FIELDS[name]: value for name, value in columns if name in _FIELDS}
     elif not found and len(keys := lines[0].split(":", 1) if len(lines) == 1 else lines) == 2:
         found = {"access_key": keys[0], "secret_key": keys[1]}
     if not found.get("access_key") or not found.get("secret_key"):
-        raise ConfigError(f"{file} does not contain an access key and a secret key; write the lines "
-                          "AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...")
+        raise ConfigError(
+            f"{file} does not contain an access key and a secret key; write the lines "
+            "AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..."
+        )
     return found
 
 

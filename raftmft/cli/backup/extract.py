@@ -31,28 +31,56 @@ PROGRESS_INTERVAL_S = 0.2
 STATE = "state.db"
 
 
-@click.command(epilog="Example: raftmft backup extract /mnt/backups/files --passphrase-file pass --to out --path "
-                      "/alice/reports")
+@click.command(
+    epilog="Example: raftmft backup extract /mnt/backups/files --passphrase-file pass --to out --path /alice/reports"
+)
 @click.argument("location")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
-              help="File with the passphrase of the backup target, or - for standard input.  [env: "
-                   "RAFTMFT_PASSPHRASE_FILE]")
-@click.option("--to", metavar="DIR", type=click.Path(file_okay=False), required=True,
-              help="The directory to write to. It is created with mode 0700 if it does not exist.")
-@click.option("--as-of", type=Moment(LAST_SECOND, back=True),
-              help="Use the newest snapshot at or before this time (UTC), such as 2027-03-01T18:00 or 2h. A date means "
-                   "the end of that day.  [default: the newest snapshot]")
+@click.option(
+    "--passphrase-file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    type=click.Path(),
+    required=True,
+    help="File with the passphrase of the backup target, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
+@click.option(
+    "--to",
+    metavar="DIR",
+    type=click.Path(file_okay=False),
+    required=True,
+    help="The directory to write to. It is created with mode 0700 if it does not exist.",
+)
+@click.option(
+    "--as-of",
+    type=Moment(LAST_SECOND, back=True),
+    help="Use the newest snapshot at or before this time (UTC), such as 2027-03-01T18:00 or 2h. A date means "
+    "the end of that day.  [default: the newest snapshot]",
+)
 @click.option("--snapshot", "snapshot_id", metavar="ID", help="Use this snapshot.")
-@click.option("--path", "paths", metavar="PATH", multiple=True,
-              help="Extract only this file or directory: /USER/path or /:FOLDER/path. May be repeated.")
+@click.option(
+    "--path",
+    "paths",
+    metavar="PATH",
+    multiple=True,
+    help="Extract only this file or directory: /USER/path or /:FOLDER/path. May be repeated.",
+)
 @click.option("--versions", is_flag=True, help="Also write previous versions, below DIR/.versions.")
 @click.option("--trash", is_flag=True, help="Also write the trash, below DIR/.trash.")
 @click.option("--incomplete", is_flag=True, help="Accept a snapshot that lacks some content.")
 @location_options
 @output_option
-def extract(location: str, locate: Callable[[str], Location], passphrase_file: str, to: str, as_of: str | None,
-            snapshot_id: str | None, paths: tuple[str, ...], versions: bool, trash: bool, incomplete: bool,
-            output: str) -> None:
+def extract(
+    location: str,
+    locate: Callable[[str], Location],
+    passphrase_file: str,
+    to: str,
+    as_of: str | None,
+    snapshot_id: str | None,
+    paths: tuple[str, ...],
+    versions: bool,
+    trash: bool,
+    incomplete: bool,
+    output: str,
+) -> None:
     """Write a backup's files to a directory.
 
     LOCATION is that of a backup target: a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH. It is only read,
@@ -89,21 +117,41 @@ def extract(location: str, locate: Callable[[str], Location], passphrase_file: s
             cluster_key = cluster_key_of(repository, snapshot)
         report = _extract(place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, on_failure)
     moment = f"{datetime.fromtimestamp(snapshot.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
-    result = {"snapshot": snapshot.id, "time": moment, "cluster": snapshot.info.cluster,
-              "to": click.format_filename(Path(to).absolute()), **asdict(report), "failures": failures}
+    result = {
+        "snapshot": snapshot.id,
+        "time": moment,
+        "cluster": snapshot.info.cluster,
+        "to": click.format_filename(Path(to).absolute()),
+        **asdict(report),
+        "failures": failures,
+    }
     del result["total_bytes"]
     links = f" and {counted(report.links, 'symbolic link')}" if report.links else ""
     unchanged = f"; {report.unchanged} already there" if report.unchanged else ""
-    say(output, result, f"Extracted {counted(report.files, 'file')} ({size_text(report.file_bytes)}){links} to "
-                        f"{result['to']} from snapshot {snapshot.id} of {moment}{unchanged}.")
+    say(
+        output,
+        result,
+        f"Extracted {counted(report.files, 'file')} ({size_text(report.file_bytes)}){links} to "
+        f"{result['to']} from snapshot {snapshot.id} of {moment}{unchanged}.",
+    )
     if report.failed:
-        raise RaftmftError(f"{counted(report.failed, 'path')} could not be extracted; for damaged data, try another "
-                           "snapshot with --as-of, and for names that are taken, an empty directory")
+        raise RaftmftError(
+            f"{counted(report.failed, 'path')} could not be extracted; for damaged data, try another "
+            "snapshot with --as-of, and for names that are taken, an empty directory"
+        )
 
 
-def _extract(location: Location, keys: RepositoryKeys, cluster_key: bytes, scratch: Path,
-             paths: list[tuple[bytes, ...]], to: Path, versions: bool, trash: bool,
-             on_failure: Callable[[str], None]) -> ExtractReport:
+def _extract(
+    location: Location,
+    keys: RepositoryKeys,
+    cluster_key: bytes,
+    scratch: Path,
+    paths: list[tuple[bytes, ...]],
+    to: Path,
+    versions: bool,
+    trash: bool,
+    on_failure: Callable[[str], None],
+) -> ExtractReport:
     from raftmft.cluster.certificates import unseal
     from raftmft.repository import extract as extraction
     from raftmft.repository.repository import Repository
@@ -117,8 +165,10 @@ def _extract(location: Location, keys: RepositoryKeys, cluster_key: bytes, scrat
         nonlocal shown_at
         if (now := time.monotonic()) - shown_at >= PROGRESS_INTERVAL_S:
             shown_at = now
-            show(f"{counted(report.files + report.unchanged, 'file')}, {size_text(report.file_bytes)} of "
-                 f"{size_text(report.total_bytes)}")
+            show(
+                f"{counted(report.files + report.unchanged, 'file')}, {size_text(report.file_bytes)} of "
+                f"{size_text(report.total_bytes)}"
+            )
 
     @contextmanager
     def open_repository() -> Iterator[Repository]:
@@ -130,5 +180,15 @@ def _extract(location: Location, keys: RepositoryKeys, cluster_key: bytes, scrat
         content = ContentKeys()
         if sealed := state.sealed_vault():
             content.go_by(content_keys(unseal(cluster_key, VAULT, sealed)), encrypts=False)
-        return extraction.extract(open_repository, state, content, selections, to, scratch=scratch, versions=versions,
-                                  trash=trash, on_failure=on_failure, progress=show_progress)
+        return extraction.extract(
+            open_repository,
+            state,
+            content,
+            selections,
+            to,
+            scratch=scratch,
+            versions=versions,
+            trash=trash,
+            on_failure=on_failure,
+            progress=show_progress,
+        )

@@ -26,8 +26,11 @@ CREATE_LIMIT_S = 6 * 3600.0
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft backup create --out files.backup")
-@click.option("--out", type=click.Path(),
-              help="The file to create, with mode 0600.  [default: CLUSTER-INDEX.backup in the current directory]")
+@click.option(
+    "--out",
+    type=click.Path(),
+    help="The file to create, with mode 0600.  [default: CLUSTER-INDEX.backup in the current directory]",
+)
 @click.option("--incomplete-audit", is_flag=True, help="Omit old audit records that no reachable member can supply.")
 def create(client: Client, output: str, out: str | None, incomplete_audit: bool) -> None:
     """Write the cluster's metadata to a file.
@@ -41,25 +44,35 @@ def create(client: Client, output: str, out: str | None, incomplete_audit: bool)
     if out is not None:
         _check_new(Path(out))
     with progress("creating a backup") as tell:
-        made = client.call("POST", "/api/v1/backups" + "?incomplete_audit=true" * incomplete_audit,
-                           timeout_s=CREATE_LIMIT_S)
+        made = client.call(
+            "POST", "/api/v1/backups" + "?incomplete_audit=true" * incomplete_audit, timeout_s=CREATE_LIMIT_S
+        )
         target = Path(out if out is not None else f"{made['cluster']}-{made['index']}.backup").absolute()
         _check_new(target)
         fetch(client, made, target, tell)
-    told = {"file": str(target), **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
-            "bytes": target.stat().st_size, "audit_missing": made.get("audit_missing", 0),
-            "key_export_warning": made.get("key_export_warning", "")}
+    told = {
+        "file": str(target),
+        **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
+        "bytes": target.stat().st_size,
+        "audit_missing": made.get("audit_missing", 0),
+        "key_export_warning": made.get("key_export_warning", ""),
+    }
     _tell_missing(str(target), told["audit_missing"])
     if told["key_export_warning"]:
         click.echo(f"Warning: {told['key_export_warning']}", err=True)
-    say(output, told, f"{target}: the state of {made['cluster']} as of entry {made['index']}, "
-                      f"{size_text(told['bytes'])}, root {made['root']}")
+    say(
+        output,
+        told,
+        f"{target}: the state of {made['cluster']} as of entry {made['index']}, "
+        f"{size_text(told['bytes'])}, root {made['root']}",
+    )
 
 
 def _tell_missing(file: str, records: int) -> None:
     if records:
-        click.echo(f"{file} lacks {counted(records, 'old audit record')}; keep a backup or export that has them",
-                   err=True)
+        click.echo(
+            f"{file} lacks {counted(records, 'old audit record')}; keep a backup or export that has them", err=True
+        )
 
 
 def _check_new(path: Path) -> None:
@@ -78,8 +91,9 @@ def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[st
         folder = SnapshotFolder(f"{target}.part")
         with SnapshotWriter(folder, wanted.index) as writer:
             for number, (_, block_id) in enumerate(wanted.blocks):
-                data = base64.b64decode(client.get("/api/v1/backups/block", root=made["root"], number=number)["data"],
-                                        validate=True)
+                data = base64.b64decode(
+                    client.get("/api/v1/backups/block", root=made["root"], number=number)["data"], validate=True
+                )
                 if digest(data) != block_id:
                     raise wrong
                 writer.add(data, block_id)
@@ -101,13 +115,20 @@ def verify_file(file: str, output: str) -> None:
     from raftmft.server.offline.backups import examine  # It loads the whole node, which `create` does not need.
 
     require_sqlite()
-    with open(file, "rb") as source, progress("checking the backup"), \
-            tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
+    with (
+        open(file, "rb") as source,
+        progress("checking the backup"),
+        tempfile.TemporaryDirectory(prefix="raftmft-") as folder,
+    ):
         found = examine(source, Path(folder) / "state.db")
     told = {"file": str(Path(file).absolute()), "ok": True, **found.told(), "time": iso(found.time_ms)}
     del told["time_ms"]
     _tell_missing(file, found.audit_missing)
-    say(output, told, f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
-                      f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
-                      f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
-                      f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")
+    say(
+        output,
+        told,
+        f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
+        f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
+        f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
+        f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}",
+    )

@@ -30,8 +30,10 @@ def route_of(name: str) -> str:
 
 def diverged_note(count: int) -> str:
     """Explains how to delete diverged snapshots."""
-    return (f"{counted(count, 'diverged snapshot')} will never be pruned automatically. If you no longer need those "
-            "files, run raftmft backup prune with --forget ID or --forget-diverged.")
+    return (
+        f"{counted(count, 'diverged snapshot')} will never be pruned automatically. If you no longer need those "
+        "files, run raftmft backup prune with --forget ID or --forget-diverged."
+    )
 
 
 def job_text(job: dict[str, Any]) -> str:
@@ -45,8 +47,9 @@ def job_text(job: dict[str, Any]) -> str:
     return f"{now['phase']}{share}, on {job['member']}"
 
 
-def perform(client: Client, output: str, name: str, kind: str, body: dict[str, Any],
-            no_wait: bool) -> dict[str, Any] | None:
+def perform(
+    client: Client, output: str, name: str, kind: str, body: dict[str, Any], no_wait: bool
+) -> dict[str, Any] | None:
     """Starts a job and follows it. Returns its result if the caller still has to print that as text.
 
     Raises RaftmftError if the job fails. The job continues if this command is interrupted.
@@ -83,8 +86,9 @@ def _followed(client: Client, job: dict[str, Any]) -> dict[str, Any]:
                 job, answered_s = client.get(f"{JOBS}/{job['id']}", wait_ms=POLL_MS), time.monotonic()
             except (NoQuorum, NodeUnreachable) as error:
                 if isinstance(error, NodeUnreachable) or time.monotonic() - answered_s > PATIENCE_S:
-                    raise type(error)(f"job {job['id']} continues (see raftmft backup jobs {job['target']}), but "
-                                      f"{error}") from None
+                    raise type(error)(
+                        f"job {job['id']} continues (see raftmft backup jobs {job['target']}), but {error}"
+                    ) from None
                 time.sleep(POLL_MS / 1000)
     return job
 
@@ -99,20 +103,27 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
     sent. The run continues if a node fails or this command is interrupted.
     """
     if (made := perform(client, output, name, "run", {}, no_wait)) is not None:
-        click.echo(f"Saved snapshot {made['snapshot']} on {name}: {counted(made['users'], 'user')}, "
-                   f"{counted(made['files'], 'file')}, {size_text(made['file_bytes'])}; sent "
-                   f"{size_text(made['sent_bytes'])}.")
+        click.echo(
+            f"Saved snapshot {made['snapshot']} on {name}: {counted(made['users'], 'user')}, "
+            f"{counted(made['files'], 'file')}, {size_text(made['file_bytes'])}; sent "
+            f"{size_text(made['sent_bytes'])}."
+        )
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft backup prune offsite --dry-run")
 @click.argument("name")
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
-@click.option("--forget", metavar="ID", multiple=True,
-              help="Also delete this snapshot, for example a damaged one. Can be repeated.")
+@click.option(
+    "--forget",
+    metavar="ID",
+    multiple=True,
+    help="Also delete this snapshot, for example a damaged one. Can be repeated.",
+)
 @click.option("--forget-diverged", is_flag=True, help="Also delete all diverged snapshots.")
 @no_wait
-def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], forget_diverged: bool,
-          no_wait: bool) -> None:
+def prune(
+    client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], forget_diverged: bool, no_wait: bool
+) -> None:
     """Delete old snapshots from the target NAME.
 
     Data that no other snapshot needs is deleted too. The target's --keep options decide which snapshots remain; see
@@ -128,9 +139,11 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
             click.echo(f"({counted(older, 'older snapshot')})")
         for snapshot in pruned["removed_snapshots"]:
             click.echo(snapshot)
-        click.echo(f"{'Would delete' if dry_run else 'Deleted'} {counted(pruned['removed'], 'snapshot')} and "
-                   f"{size_text(max(0, pruned['freed_bytes']))}, leaving {counted(pruned['kept'], 'snapshot')} in "
-                   f"{size_text(pruned['stored_bytes'])}.")
+        click.echo(
+            f"{'Would delete' if dry_run else 'Deleted'} {counted(pruned['removed'], 'snapshot')} and "
+            f"{size_text(max(0, pruned['freed_bytes']))}, leaving {counted(pruned['kept'], 'snapshot')} in "
+            f"{size_text(pruned['stored_bytes'])}."
+        )
         for one in pruned.get("diverged_snapshots", ()):
             click.echo(f"Keeping {one['id']}: {one['reason']}.")
         if pruned.get("diverged"):
@@ -145,10 +158,20 @@ def jobs(client: Client, output: str, name: str) -> None:
     exit_if_json(output, listed)
     if not listed["jobs"]:
         return click.echo(f"The backup target {name} has had no jobs; start one with raftmft backup run {name}.")
-    print_table(["JOB", "KIND", "STATE", "BEGAN", "BY", "DETAIL"],
-                [[job["id"], job["kind"], job["state"], job["began"], job["actor"] or "schedule",
-                  job["error"] or job["result"].get("snapshot", "") if job["ended"] else job_text(job)]
-                 for job in listed["jobs"]])
+    print_table(
+        ["JOB", "KIND", "STATE", "BEGAN", "BY", "DETAIL"],
+        [
+            [
+                job["id"],
+                job["kind"],
+                job["state"],
+                job["began"],
+                job["actor"] or "schedule",
+                job["error"] or job["result"].get("snapshot", "") if job["ended"] else job_text(job),
+            ]
+            for job in listed["jobs"]
+        ],
+    )
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft backup cancel offsite")

@@ -42,25 +42,37 @@ def for_this_user(location: Location, proxy: str, password_file: str) -> Locatio
     return _reached(location, route, partial(running.run, env=dict(os.environ)))
 
 
-def for_restore(location: Location, settings: Settings, *, is_container: bool, proxy: str, password_file: str,
-                command_user: str) -> tuple[Location, Settings]:
+def for_restore(
+    location: Location, settings: Settings, *, is_container: bool, proxy: str, password_file: str, command_user: str
+) -> tuple[Location, Settings]:
     """Returns the settings with which the restored node can go on reading the location. Raises ConfigError.
 
     The location is reached with those settings, so that an error that the node would get appears here.
     """
     if is_container and (proxy or password_file or command_user):
-        raise ConfigError("a container takes its settings from the environment; omit --proxy, --proxy-password-file "
-                          "and --command-user, and set them there")
+        raise ConfigError(
+            "a container takes its settings from the environment; omit --proxy, --proxy-password-file "
+            "and --command-user, and set them there"
+        )
     command = location.options.get("credential_process")
     programs = words_of(command)[:1] if command and not is_container else []
-    settings = with_settings(settings, proxy=proxy, proxy_password_file=password_file, command_user=command_user,
-                             commands=tuple(dict.fromkeys([*settings.commands, *programs])))
+    settings = with_settings(
+        settings,
+        proxy=proxy,
+        proxy_password_file=password_file,
+        command_user=command_user,
+        commands=tuple(dict.fromkeys([*settings.commands, *programs])),
+    )
     route = None
     if settings.proxy and location.endpoint:
         route = _blocking(proxies.route, None, settings, *location.endpoint)
         if proxy and not route.proxy:
-            print_warnings([f"--proxy is not used for {location}, because a node connects directly to its own host, to "
-                            "link-local addresses and to those in proxy_bypass"])
+            print_warnings(
+                [
+                    f"--proxy is not used for {location}, because a node connects directly to its own host, to "
+                    "link-local addresses and to those in proxy_bypass"
+                ]
+            )
     return _reached(location, route, partial(running.run_allowed, settings)), settings
 
 

@@ -28,30 +28,43 @@ if TYPE_CHECKING:
 _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_endpoint": {"metavar": "URL", "help": "The service of an s3:// location.  [default: AWS_ENDPOINT_URL, or AWS]"},
     "s3_region": {"metavar": "NAME", "help": "The bucket's region.  [default: AWS_REGION, or us-east-1]"},
-    "s3_addressing": {"type": click.Choice(["path", "virtual"]),
-                      "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
-                              "otherwise path]"},
-    "s3_sse": {"type": click.Choice(SSE_METHODS), "metavar": "METHOD",
-               "help": "Request this server-side encryption for new objects."},
+    "s3_addressing": {
+        "type": click.Choice(["path", "virtual"]),
+        "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, otherwise path]",
+    },
+    "s3_sse": {
+        "type": click.Choice(SSE_METHODS),
+        "metavar": "METHOD",
+        "help": "Request this server-side encryption for new objects.",
+    },
     "s3_sse_kms_key_id": {"metavar": "KEY", "help": "The ID, ARN or alias of the KMS key for --s3-sse aws:kms."},
-    "s3_ca_file": {"metavar": "FILE",
-                   "help": "PEM file with the CA of the S3 service.  [default: AWS_CA_BUNDLE, or the system's CAs]"},
-    "s3_credentials_file": {"metavar": "FILE",
-                            "help": "File (mode 0600) with the access key and the secret key.  [default: "
-                                    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"},
-    "s3_credential_process": {"metavar": "COMMAND",
-                              "help": "Instead of keys: a program that prints them like AWS's credential_process, with "
-                                      "its arguments."},
-    "sftp_host_key": {"metavar": "KEY",
-                      "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it."},
+    "s3_ca_file": {
+        "metavar": "FILE",
+        "help": "PEM file with the CA of the S3 service.  [default: AWS_CA_BUNDLE, or the system's CAs]",
+    },
+    "s3_credentials_file": {
+        "metavar": "FILE",
+        "help": "File (mode 0600) with the access key and the secret key.  [default: "
+        "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]",
+    },
+    "s3_credential_process": {
+        "metavar": "COMMAND",
+        "help": "Instead of keys: a program that prints them like AWS's credential_process, with its arguments.",
+    },
+    "sftp_host_key": {
+        "metavar": "KEY",
+        "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it.",
+    },
     "sftp_key_file": {"metavar": "FILE", "help": "File (mode 0600) with the private key to log in with."},
     "sftp_key_passphrase_file": {"metavar": "FILE", "help": "File (mode 0600) with the passphrase of that key."},
     "sftp_password_file": {"metavar": "FILE", "help": "File (mode 0600) with the password to log in with."},
     "sftp_ssh_rsa": {"is_flag": True, "help": "Accept RSA signatures with SHA-1, for an old SFTP server."},
 }
 _PROXY_OPTIONS: dict[str, dict[str, Any]] = {
-    "proxy": {"metavar": "URL", "help": "Reach the location through http://[USER@]HOST:PORT or "
-                                        "socks5://[USER@]HOST:PORT."},
+    "proxy": {
+        "metavar": "URL",
+        "help": "Reach the location through http://[USER@]HOST:PORT or socks5://[USER@]HOST:PORT.",
+    },
     "proxy_password_file": {"metavar": "FILE", "help": "File (mode 0600) with the password of the proxy's user."},
 }
 
@@ -76,8 +89,11 @@ def proxy_of(values: Mapping[str, Any]) -> dict[str, str]:
     return {"proxy": values.get("proxy") or "", "password_file": os.path.abspath(file) if file else ""}
 
 
-def _with_options(command: Callable[..., Any], options: Mapping[str, dict[str, Any]],
-                  locate: Callable[[dict[str, Any], str], Location]) -> Callable[..., Any]:
+def _with_options(
+    command: Callable[..., Any],
+    options: Mapping[str, dict[str, Any]],
+    locate: Callable[[dict[str, Any], str], Location],
+) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_locate(*args: Any, **values: Any) -> Any:
         given = {name: value for name in options if (value := values.pop(name))}
@@ -90,6 +106,7 @@ def _with_options(command: Callable[..., Any], options: Mapping[str, dict[str, A
 
 def location_words(values: Mapping[str, Any]) -> list[str]:
     """Returns the options of `location_options` among a command's values, for a command that runs in any directory."""
+
     def word(name: str, value: str | bool) -> str:
         if isinstance(value, bool):
             return _flag(name)
@@ -112,8 +129,10 @@ def opened(location: Location, passphrase_file: str | Path, cache: Path | None =
 
     require_sqlite()
     secret = passphrase(str(passphrase_file), least=1)
-    with (closing(open_storage(location)) as storage,
-          closing(Repository(storage, unlock(storage, secret), cache)) as repository):
+    with (
+        closing(open_storage(location)) as storage,
+        closing(Repository(storage, unlock(storage, secret), cache)) as repository,
+    ):
         yield repository
 
 
@@ -141,17 +160,22 @@ def _locate(given: dict[str, Any], text: str) -> Location:
         if not name.startswith(kind):
             raise ConfigError(f"{_flag(name)} does not apply to this kind of location; omit it, or {urls.FORMS}")
     options, secrets = _s3(given, url) if kind == "s3" else _sftp(given)
-    location = Location(url, {name: value for name, value in options.items() if value},
-                        {name: value for name, value in secrets.items() if value})
+    location = Location(
+        url,
+        {name: value for name, value in options.items() if value},
+        {name: value for name, value in secrets.items() if value},
+    )
     location.check()
     return location
 
 
 def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]]:
     usual_endpoint = "" if urls.names_host(url) else variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
-    options = {"endpoint": given.get("s3_endpoint", usual_endpoint),
-               "region": given.get("s3_region", variable("AWS_REGION", "AWS_DEFAULT_REGION")),
-               **{name: given.get(f"s3_{name}", "") for name in ("addressing", "sse", "sse_kms_key_id")}}
+    options = {
+        "endpoint": given.get("s3_endpoint", usual_endpoint),
+        "region": given.get("s3_region", variable("AWS_REGION", "AWS_DEFAULT_REGION")),
+        **{name: given.get(f"s3_{name}", "") for name in ("addressing", "sse", "sse_kms_key_id")},
+    }
     is_tls = urls.bucket_of(url, **options).is_tls
     if file := given.get("s3_ca_file", variable("AWS_CA_BUNDLE") if is_tls else ""):
         from raftmft.outbound.tls import certificates_in
@@ -165,8 +189,11 @@ def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]
         return options, s3_credentials(file, variable("AWS_PROFILE"))
     if options["credential_process"]:
         return options, {}
-    return options, {"access_key": variable("AWS_ACCESS_KEY_ID"), "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
-                     "session_token": variable("AWS_SESSION_TOKEN")}
+    return options, {
+        "access_key": variable("AWS_ACCESS_KEY_ID"),
+        "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
+        "session_token": variable("AWS_SESSION_TOKEN"),
+    }
 
 
 def _sftp(given: dict[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
@@ -175,8 +202,10 @@ def _sftp(given: dict[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
         file = host_key.removeprefix("@")
         pins = pins_in(host_key) or (os.path.exists(file) and pins_in(read_text(file, other="cp1252")))
         if not pins:
-            raise ConfigError("--sftp-host-key must be a SHA256: fingerprint, a public key as ssh-keyscan prints it, "
-                              "or a file that contains one")
+            raise ConfigError(
+                "--sftp-host-key must be a SHA256: fingerprint, a public key as ssh-keyscan prints it, "
+                "or a file that contains one"
+            )
         options["host_key"] = "\n".join(pins)
     readers = {"key": secret_text, "key_passphrase": secret_line, "password": secret_line}
     return options, {name: read(file) for name, read in readers.items() if (file := given.get(f"sftp_{name}_file"))}

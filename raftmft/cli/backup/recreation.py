@@ -26,14 +26,26 @@ Report = dict[str, Any]
 @click.command("restore", cls=NodeCommand, epilog="Example: raftmft user restore acme --from offsite --dry-run")
 @click.argument("name")
 @click.option("--from", "target", required=True, metavar="TARGET", help="The backup target to restore from.")
-@click.option("--as-of", type=Moment(back=True), metavar="TIME",
-              help="Use the newest snapshot at or before this time (UTC), such as 2027-03-01T08:00:00Z or 2d.  "
-                   "[default: the newest snapshot that contains the user]")
+@click.option(
+    "--as-of",
+    type=Moment(back=True),
+    metavar="TIME",
+    help="Use the newest snapshot at or before this time (UTC), such as 2027-03-01T08:00:00Z or 2d.  "
+    "[default: the newest snapshot that contains the user]",
+)
 @click.option("--snapshot", metavar="ID", help="Use this snapshot, from 'raftmft backup list'.")
 @click.option("--enable", is_flag=True, help="Enable the user when its files are back. Otherwise it stays disabled.")
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, without changing anything.")
-def restore_user(client: Client, output: str, name: str, target: str, as_of: str | None, snapshot: str | None,
-                 enable: bool, dry_run: bool) -> None:
+def restore_user(
+    client: Client,
+    output: str,
+    name: str,
+    target: str,
+    as_of: str | None,
+    snapshot: str | None,
+    enable: bool,
+    dry_run: bool,
+) -> None:
     """Restore a removed user and its home from a backup.
 
     The user NAME gets the password, keys, one-time codes, limits, groups, grants and retention policy that it had in
@@ -49,8 +61,10 @@ def restore_user(client: Client, output: str, name: str, target: str, as_of: str
     found = _start(client, subject, as_of, snapshot, dry_run)
     is_repeated = found["state"] == "restored" and not as_of and (snapshot or "") in found["snapshot"]
     if found["state"] in ("exists", "restored") and not is_repeated:
-        raise Conflict(f"a user {name} exists, so nothing was changed; to restore only files, run raftmft file restore "
-                       f"/{name} --all --from {target} --as-of TIME")
+        raise Conflict(
+            f"a user {name} exists, so nothing was changed; to restore only files, run raftmft file restore "
+            f"/{name} --all --from {target} --as-of TIME"
+        )
     if not is_repeated:
         _recreate(client, output, subject, found, dry_run)
     elif output == "json":
@@ -77,21 +91,25 @@ def _start(client: Client, subject: dict[str, Any], as_of: str | None, snapshot:
     selection = {key: value for key, value in (("as_of", as_of), ("snapshot", snapshot)) if value}
     try:
         with progress("reading the backup"):
-            found: Report = client.call("POST", f"{ROUTE}/start", {**subject, **selection, "dry_run": dry_run},
-                                        timeout_s=LIMIT_S)
+            found: Report = client.call(
+                "POST", f"{ROUTE}/start", {**subject, **selection, "dry_run": dry_run}, timeout_s=LIMIT_S
+            )
     except NotFound as error:
         if ROUTE not in str(error):
             raise
-        raise RaftmftError("this node runs an older version that cannot restore from a backup; upgrade all members "
-                           "first") from None
+        raise RaftmftError(
+            "this node runs an older version that cannot restore from a backup; upgrade all members first"
+        ) from None
     return found
 
 
 def _recreate(client: Client, output: str, subject: dict[str, Any], found: Report, dry_run: bool) -> None:
     kind, name = subject["kind"], subject["name"]
     if output != "json":
-        click.echo(f"{kind.capitalize()} {name} from backup {subject['from']}, snapshot {found['snapshot']} of "
-                   f"{found['time']}: {counted(found['files'], 'file')}, {size_text(found['file_bytes'])}.")
+        click.echo(
+            f"{kind.capitalize()} {name} from backup {subject['from']}, snapshot {found['snapshot']} of "
+            f"{found['time']}: {counted(found['files'], 'file')}, {size_text(found['file_bytes'])}."
+        )
     if dry_run:
         _print_result(output, subject, found, None)
         if found["unavailable"]:
@@ -106,9 +124,12 @@ def _recreate(client: Client, output: str, subject: dict[str, Any], found: Repor
         raise RaftmftError(f"the restore of the {kind} {name} has stopped: {restore['error']}; {_REPEAT}")
     try:
         with progress("restoring the settings"):
-            finished = client.call("POST", f"{ROUTE}/finish", {
-                **subject, "snapshot": found["snapshot"], "complete": not restore["counts"]["problems"]},
-                timeout_s=LIMIT_S)
+            finished = client.call(
+                "POST",
+                f"{ROUTE}/finish",
+                {**subject, "snapshot": found["snapshot"], "complete": not restore["counts"]["problems"]},
+                timeout_s=LIMIT_S,
+            )
     except (NodeUnreachable, OutcomeUnknown) as error:
         raise type(error)(f"the files are back, but the settings may not be ({error}); {_REPEAT}") from None
     _print_result(output, subject, found | {key: finished[key] for key in ("restored", "warnings", "enabled")}, restore)
@@ -140,5 +161,7 @@ def _print_login(name: str, is_enabled: bool, *, dry_run: bool) -> None:
         click.echo(f"The user {name} is enabled.")
     else:
         quoted = shlex.quote(name)
-        click.echo(f"The user {name} is disabled. Check its password and keys with raftmft user show {quoted}, and "
-                   f"then run raftmft user enable {quoted}.")
+        click.echo(
+            f"The user {name} is disabled. Check its password and keys with raftmft user show {quoted}, and "
+            f"then run raftmft user enable {quoted}."
+        )

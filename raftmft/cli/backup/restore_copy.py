@@ -57,8 +57,9 @@ def _wait_for_reports(client: Client, document: dict[str, Any], deadline: float)
     The counts arrive by gossip, so a count from before the end of the restore can still include restored chunks.
     """
     index = document["commit_index"]
-    while time.monotonic() < deadline and any(member["missing_chunks"] and member["applied_index"] < index
-                                              for member in document["members"]):
+    while time.monotonic() < deadline and any(
+        member["missing_chunks"] and member["applied_index"] < index for member in document["members"]
+    ):
         time.sleep(FIRST_POLL_S)
         document = client.get("/api/v1/status")
 
@@ -70,14 +71,21 @@ def restore_lines(document: dict[str, Any]) -> list[str]:
 
 
 def _failure(last: dict[str, Any]) -> str:
-    cause = (f"the restore from {last['source']} was abandoned" if last["outcome"] == "abandoned" else
-             f"the restore is incomplete: {last['source']} could not supply {counted(last['missing_chunks'], 'chunk')}")
+    cause = (
+        f"the restore from {last['source']} was abandoned"
+        if last["outcome"] == "abandoned"
+        else f"the restore is incomplete: {last['source']} could not supply {counted(last['missing_chunks'], 'chunk')}"
+    )
     return f"{cause}; list the affected files with raftmft file list --damaged, or run raftmft backup retry-restore"
 
 
 @click.command("retry-restore", cls=NodeCommand, epilog="Example: raftmft backup retry-restore --from replica")
-@click.option("--from", "target", metavar="TARGET",
-              help="A backup target that has the restored snapshot.  [default: the restore's previous source]")
+@click.option(
+    "--from",
+    "target",
+    metavar="TARGET",
+    help="A backup target that has the restored snapshot.  [default: the restore's previous source]",
+)
 def retry_restore(client: Client, output: str, target: str | None) -> None:
     """Copy the content that a restore still lacks.
 
@@ -87,8 +95,12 @@ def retry_restore(client: Client, output: str, target: str | None) -> None:
     """
     with progress("checking the backup"):
         value = client.call("POST", ROUTE, {} if target is None else {"target": target}, timeout_s=RETRY_LIMIT_S)
-    say(output, value, f"Copying the rest of snapshot {value['snapshot']} from {value['source']}. To wait for that, "
-                       "run: raftmft status --wait restored")
+    say(
+        output,
+        value,
+        f"Copying the rest of snapshot {value['snapshot']} from {value['source']}. To wait for that, "
+        "run: raftmft status --wait restored",
+    )
 
 
 @click.command("abandon-restore", cls=NodeCommand, epilog="Example: raftmft backup abandon-restore")
@@ -100,7 +112,14 @@ def abandon_restore(client: Client, output: str, yes: bool) -> None:
     --damaged'. Nothing is deleted, and 'raftmft backup retry-restore' continues the copy. Scripts must give --yes.
     """
     if not yes and (restore := client.get("/api/v1/status").get("restore")):
-        click.confirm(f"About {100 - restore['percent']} % of the content has not been copied from {restore['source']} "
-                      "and will be unreadable. Abandon the restore?", abort=True, err=True)
-    say(output, client.call("DELETE", ROUTE), "The restore is abandoned. To list the files that lack content, run: "
-                                              "raftmft file list --damaged")
+        click.confirm(
+            f"About {100 - restore['percent']} % of the content has not been copied from {restore['source']} "
+            "and will be unreadable. Abandon the restore?",
+            abort=True,
+            err=True,
+        )
+    say(
+        output,
+        client.call("DELETE", ROUTE),
+        "The restore is abandoned. To list the files that lack content, run: raftmft file list --damaged",
+    )

@@ -34,11 +34,26 @@ class Review:
         differences = prepared.differences
         if self.dry_run:
             snapshot, time = prepared.snapshot.id, time_text(prepared)
-            exit_if_json(self.output, {"dry_run": True, "snapshot": snapshot, "time": time,
-                                       "missing_chunks": prepared.missing, **describe(differences, False)})
+            exit_if_json(
+                self.output,
+                {
+                    "dry_run": True,
+                    "snapshot": snapshot,
+                    "time": time,
+                    "missing_chunks": prepared.missing,
+                    **describe(differences, False),
+                },
+            )
             lacking = f", without {counted(prepared.missing, 'chunk')}" if prepared.missing else ""
-            click.echo("\n".join([f"Snapshot {snapshot} of {time} can be restored{lacking}.",
-                                  *difference_lines(differences), "Dry run: no cluster was created."]))
+            click.echo(
+                "\n".join(
+                    [
+                        f"Snapshot {snapshot} of {time} can be restored{lacking}.",
+                        *difference_lines(differences),
+                        "Dry run: no cluster was created.",
+                    ]
+                )
+            )
             raise click.exceptions.Exit(0)
         # A script that reads the output must not wait for an answer, even if it was started from a terminal.
         may_ask = self.output != "json" and is_interactive() and sys.stdout.isatty()
@@ -56,9 +71,12 @@ class Review:
             lines.append(f"The node applies {counted(applied, 'revocation')} before any client can log in.")
         if left := len(differences.revocations) - applied:
             again = ", or empty the data directory and restore with --apply-revocations" * (
-                differences.applicable > applied)
-            lines.append(f"Warning: this access works again ({counted(left, 'revocation')} not applied). Revoke it "
-                         f"before clients can connect{again}.")
+                differences.applicable > applied
+            )
+            lines.append(
+                f"Warning: this access works again ({counted(left, 'revocation')} not applied). Revoke it "
+                f"before clients can connect{again}."
+            )
         return lines
 
 
@@ -72,22 +90,42 @@ def difference_lines(differences: Differences) -> list[str]:
     revocations = [str(one) for one in differences.revocations[:MAX_LISTED]]
     if more := len(differences.revocations) - len(revocations):
         revocations.append(f"{more} more; --dry-run -o json lists all")
-    sections = {"Secrets that only a key export can restore:": differences.secrets,
-                "How clients reach the cluster:": differences.clients, "Who can log in:": differences.logins,
-                f"Access that was revoked by the time of snapshot {differences.compared}:": revocations}
-    lines = [line for title, items in sections.items() if items
-             for line in (title, *(f"  - {one_line(item)}" for item in items))]
+    sections = {
+        "Secrets that only a key export can restore:": differences.secrets,
+        "How clients reach the cluster:": differences.clients,
+        "Who can log in:": differences.logins,
+        f"Access that was revoked by the time of snapshot {differences.compared}:": revocations,
+    }
+    lines = [
+        line
+        for title, items in sections.items()
+        if items
+        for line in (title, *(f"  - {one_line(item)}" for item in items))
+    ]
     if differences.newer:
-        lines.append(f"The location has {counted(differences.newer, 'newer snapshot')}, which the restored cluster "
-                     "never prunes automatically.")
+        lines.append(
+            f"The location has {counted(differences.newer, 'newer snapshot')}, which the restored cluster "
+            "never prunes automatically."
+        )
     return lines
 
 
 def describe(differences: Differences, apply: bool | None) -> dict[str, Any]:
     """Returns the differences for `-o json`."""
-    return {"differences": {"clients": differences.clients, "logins": differences.logins},
-            "lost_secrets": differences.secrets,
-            "newer_snapshots": differences.newer, "revocations_from": differences.compared or None,
-            "revocations": [{"kind": one.kind, "name": one.name, "change": one.change, "action": one.action,
-                             "manual": not one.commands, "applied": bool(apply and one.commands)}
-                            for one in differences.revocations]}
+    return {
+        "differences": {"clients": differences.clients, "logins": differences.logins},
+        "lost_secrets": differences.secrets,
+        "newer_snapshots": differences.newer,
+        "revocations_from": differences.compared or None,
+        "revocations": [
+            {
+                "kind": one.kind,
+                "name": one.name,
+                "change": one.change,
+                "action": one.action,
+                "manual": not one.commands,
+                "applied": bool(apply and one.commands),
+            }
+            for one in differences.revocations
+        ],
+    }

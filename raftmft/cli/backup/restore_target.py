@@ -21,8 +21,16 @@ if TYPE_CHECKING:
     from raftmft.server.offline.target_restore import Prepared
 
 
-def restore_from(location: Location, passphrase: str, made: DataDir, settings: Settings, choice: Choice, *,
-                 on_demand: bool, review: Callable[[Prepared], bool]) -> tuple[Backup, Prepared]:
+def restore_from(
+    location: Location,
+    passphrase: str,
+    made: DataDir,
+    settings: Settings,
+    choice: Choice,
+    *,
+    on_demand: bool,
+    review: Callable[[Prepared], bool],
+) -> tuple[Backup, Prepared]:
     """Creates the data directory from the chosen snapshot. After an error, the directory is as it was before.
 
     `review` is called before the cluster is created, and returns whether to apply the revocations. The location is read
@@ -41,5 +49,6 @@ def restore_from(location: Location, passphrase: str, made: DataDir, settings: S
             prepared = target_restore.prepare(repository, made, settings, choice, shown)
         apply_revocations = review(prepared)
         with progress("creating the cluster"):
-            return target_restore.restore(repository, location, prepared, made, settings, on_demand=on_demand,
-                                          apply_revocations=apply_revocations), prepared
+            return target_restore.restore(
+                repository, location, prepared, made, settings, on_demand=on_demand, apply_revocations=apply_revocations
+            ), prepared

@@ -12,9 +12,12 @@ from raftmft.text.display import counted
 
 
 @click.command(cls=PreviewedCommand, epilog="Example: raftmft resume --dry-run --data-dir /var/lib/raftmft")
-@click.option("--drop-events", is_flag=True,
-              help="Drop the events that were waiting in the backup, and skip the scheduled runs that were due before "
-                   "the restore. The old cluster may have completed them.")
+@click.option(
+    "--drop-events",
+    is_flag=True,
+    help="Drop the events that were waiting in the backup, and skip the scheduled runs that were due before "
+    "the restore. The old cluster may have completed them.",
+)
 def resume(client: Client, output: str, preview: Preview, drop_events: bool) -> None:
     """End the pause of a restored cluster.
 

@@ -23,12 +23,14 @@ if TYPE_CHECKING:
     from raftmft.repository.storage.locations import Location
 
 LIST_LIMIT_S = 200.0
-NO_NODE = ("give --data-dir or --admin for the name of a cluster's backup target, or --passphrase-file for a "
-           "location.")
+NO_NODE = "give --data-dir or --admin for the name of a cluster's backup target, or --passphrase-file for a location."
 
 passphrase_option = click.option(
-    "--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
-    help="File with the passphrase, to read a location without a cluster.  [env: RAFTMFT_PASSPHRASE_FILE]")
+    "--passphrase-file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    type=click.Path(),
+    help="File with the passphrase, to read a location without a cluster.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
 
 
 def _is_name(text: str, passphrase_file: str | None) -> bool:
@@ -49,13 +51,25 @@ def _required(passphrase_file: str | None) -> str:
 
 @click.command("list", cls=OptionalNodeCommand, epilog="Example: raftmft backup list offsite")
 @click.argument("target")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=1000, show_default=True,
-              help="List at most this many of the newest snapshots.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=1000,
+    show_default=True,
+    help="List at most this many of the newest snapshots.",
+)
 @click.option("--quick", is_flag=True, help="For a location: do not check the packs, and list snapshots as unchecked.")
 @passphrase_option
 @location_options
-def list_(client: Client | None, output: str, target: str, limit: int, quick: bool, passphrase_file: str | None,
-          locate: Callable[[str], Location]) -> None:
+def list_(
+    client: Client | None,
+    output: str,
+    target: str,
+    limit: int,
+    quick: bool,
+    passphrase_file: str | None,
+    locate: Callable[[str], Location],
+) -> None:
     """List the snapshots on a backup target, oldest first.
 
     TARGET is the name of a cluster's backup target, or a location with --passphrase-file, which needs no cluster. The
@@ -81,30 +95,48 @@ def list_(client: Client | None, output: str, target: str, limit: int, quick: bo
         click.echo(f"{target} has no snapshots; create one with raftmft backup run.")
     else:
         diverged = sum(bool(one.get("diverged")) for one in listed["snapshots"])
-        print_table(["SNAPSHOT", "TIME", "STATE", "USERS", "FILES", "SIZE", "CLUSTER"] + ["KEPT"] * bool(diverged),
-                    [[one["id"], one["time"], one["state"], one["users"], one["files"], size_text(one["file_bytes"]),
-                      f"{one['cluster']} ({one['cluster_id']})"] + [one.get("diverged")] * bool(diverged)
-                     for one in listed["snapshots"]])
+        print_table(
+            ["SNAPSHOT", "TIME", "STATE", "USERS", "FILES", "SIZE", "CLUSTER"] + ["KEPT"] * bool(diverged),
+            [
+                [
+                    one["id"],
+                    one["time"],
+                    one["state"],
+                    one["users"],
+                    one["files"],
+                    size_text(one["file_bytes"]),
+                    f"{one['cluster']} ({one['cluster_id']})",
+                ]
+                + [one.get("diverged")] * bool(diverged)
+                for one in listed["snapshots"]
+            ],
+        )
         if diverged:
             click.echo(diverged_note(diverged), err=True)
         if lossy := [one["id"] for one in listed["snapshots"] if one.get("lost_chunks")]:
-            click.echo(f"Versions or other content that the cluster had lost are absent from "
-                       f"{counted(len(lossy), 'snapshot')}, first from {lossy[0]}. No current file is affected.",
-                       err=True)
+            click.echo(
+                f"Versions or other content that the cluster had lost are absent from "
+                f"{counted(len(lossy), 'snapshot')}, first from {lossy[0]}. No current file is affected.",
+                err=True,
+            )
         if listed["total"] > limit:
             click.echo(f"These are the newest {limit} of {listed['total']} snapshots; see --limit.", err=True)
     _raise_for(listed["problems"], target, output)
 
 
-def _list_location(location: Location, passphrase_file: str, limit: int, quick: bool,
-                   tell: Callable[[str], None]) -> dict[str, Any]:
+def _list_location(
+    location: Location, passphrase_file: str, limit: int, quick: bool, tell: Callable[[str], None]
+) -> dict[str, Any]:
     from raftmft.repository import reports
     from raftmft.repository.restorable import PackCheck
     from raftmft.repository.usage import progress_text
 
     with opened(location, passphrase_file) as repository:
-        listed = reports.listing(repository, limit, check=None if quick else (
-            lambda snapshots: PackCheck(repository, progress_text(tell)).damaged(snapshots)))
+        listed = reports.listing(
+            repository,
+            limit,
+            check=None if quick else (lambda snapshots: PackCheck(repository, progress_text(tell)).damaged(snapshots)),
+        )
     for one in listed["snapshots"]:
         if quick and one["state"] == "good":
             one["state"] = "unchecked"
@@ -113,13 +145,24 @@ def _list_location(location: Location, passphrase_file: str, limit: int, quick: 
 
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft backup verify offsite --read-data 10%")
 @click.argument("file", metavar="BACKUP", type=click.Path())
-@click.option("--read-data", type=Percent(), metavar="PERCENT",
-              help="Also read and check this share of the content, chosen at random, such as 10% or 100%.")
+@click.option(
+    "--read-data",
+    type=Percent(),
+    metavar="PERCENT",
+    help="Also read and check this share of the content, chosen at random, such as 10% or 100%.",
+)
 @no_wait
 @passphrase_option
 @location_options
-def verify(client: Client | None, output: str, file: str, read_data: int | None, no_wait: bool,
-           passphrase_file: str | None, locate: Callable[[str], Location]) -> None:
+def verify(
+    client: Client | None,
+    output: str,
+    file: str,
+    read_data: int | None,
+    no_wait: bool,
+    passphrase_file: str | None,
+    locate: Callable[[str], Location],
+) -> None:
     """Verify a backup target, or a backup file.
 
     BACKUP is the name of a cluster's backup target, a location with --passphrase-file, or a file from 'raftmft backup
@@ -148,11 +191,16 @@ def verify(client: Client | None, output: str, file: str, read_data: int | None,
             warn_of_location_options("for a backup file", "passphrase_file", "read_data", "no_wait")
         return verify_file(file, output)
     if report is not None:
-        read = (f"{size_text(report['read_bytes'])} of it was read and is intact" if report["read_bytes"] else
-                "the state was read, but no content (see --read-data)")
+        read = (
+            f"{size_text(report['read_bytes'])} of it was read and is intact"
+            if report["read_bytes"]
+            else "the state was read, but no content (see --read-data)"
+        )
         incomplete = f" Snapshots that were saved incomplete: {report['incomplete']}." if report["incomplete"] else ""
-        click.echo(f"{file} has no damage: {counted(report['snapshots'], 'snapshot')} in "
-                   f"{size_text(report['stored_bytes'])}; {read}.{incomplete}")
+        click.echo(
+            f"{file} has no damage: {counted(report['snapshots'], 'snapshot')} in "
+            f"{size_text(report['stored_bytes'])}; {read}.{incomplete}"
+        )
 
 
 def _verify_location(location: Location, passphrase_file: str, percent: int, output: str) -> dict[str, Any] | None:
@@ -160,9 +208,13 @@ def _verify_location(location: Location, passphrase_file: str, percent: int, out
     from raftmft.repository.verify import verify as verify_repository
 
     with progress("verifying") as tell, opened(location, passphrase_file) as repository:
-        report = reports.of_verification(verify_repository(
-            repository, read_share=percent / 100,
-            progress=lambda phase, done, total: tell(f"{phase}, {done} of {total}")))
+        report = reports.of_verification(
+            verify_repository(
+                repository,
+                read_share=percent / 100,
+                progress=lambda phase, done, total: tell(f"{phase}, {done} of {total}"),
+            )
+        )
     if output == "json":
         print_json(report)
     _raise_for(report["problems"], str(location), output)

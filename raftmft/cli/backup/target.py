@@ -47,16 +47,34 @@ _COUNT = click.IntRange(0)
 settings_options = combined(
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}, or 'none'."),
     click.option("--keep-last", type=_COUNT, metavar="N", help="Keep the latest N snapshots."),
-    *(click.option(f"--keep-{name}", type=_COUNT, metavar="N",
-                   help=f"Keep the newest snapshot of each of the last N {periods} that have one.")
-      for name, periods in _PERIODS.items()),
-    click.option("--append-only", is_flag=True, default=None,
-                 help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned off."),
+    *(
+        click.option(
+            f"--keep-{name}",
+            type=_COUNT,
+            metavar="N",
+            help=f"Keep the newest snapshot of each of the last N {periods} that have one.",
+        )
+        for name, periods in _PERIODS.items()
+    ),
+    click.option(
+        "--append-only",
+        is_flag=True,
+        default=None,
+        help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned off.",
+    ),
     click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
-    click.option("--verify-every", "verify_every_s", type=VerificationPeriod(),
-                 help="Have runs read all stored content once in this period, or 'off'. New targets: 30d."),
-    click.option("--take-over", is_flag=True, default=None,
-                 help="Claim a repository that belongs to another cluster, whose backups then fail."),
+    click.option(
+        "--verify-every",
+        "verify_every_s",
+        type=VerificationPeriod(),
+        help="Have runs read all stored content once in this period, or 'off'. New targets: 30d.",
+    ),
+    click.option(
+        "--take-over",
+        is_flag=True,
+        default=None,
+        help="Claim a repository that belongs to another cluster, whose backups then fail.",
+    ),
 )
 """Adds the options that `add` and `set` share. Their names are the fields of the request."""
 
@@ -73,16 +91,30 @@ def target() -> None:
     """Manage the places to which the cluster backs up."""
 
 
-@target.command(epilog="Example: raftmft backup target add offsite s3://backups/files --s3-credentials-file s3.keys "
-                       "--passphrase-file pass --schedule '0 * * * *' --keep-hourly 24 --keep-daily 30")
+@target.command(
+    epilog="Example: raftmft backup target add offsite s3://backups/files --s3-credentials-file s3.keys "
+    "--passphrase-file pass --schedule '0 * * * *' --keep-hourly 24 --keep-daily 30"
+)
 @click.argument("name")
 @click.argument("location")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
-              help="File (mode 0600) with the passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]")
+@click.option(
+    "--passphrase-file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    type=click.Path(),
+    required=True,
+    help="File (mode 0600) with the passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
 @settings_options
 @target_options
-def add(client: Client, output: str, name: str, location: str, passphrase_file: str,
-        locate: Callable[[str], Location], **settings: Any) -> None:
+def add(
+    client: Client,
+    output: str,
+    name: str,
+    location: str,
+    passphrase_file: str,
+    locate: Callable[[str], Location],
+    **settings: Any,
+) -> None:
     """Add a backup target.
 
     NAME identifies it in other commands. LOCATION is a directory that is mounted at the same path on every host,
@@ -96,24 +128,38 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
     body = _body(settings, locate(location)) | {"name": name, "passphrase": passphrase(passphrase_file, new=True)}
     with progress("opening the location"):
         added = client.call("POST", TARGETS, body, timeout_s=TARGET_LIMIT_S)
-    following = (f"The first backup runs at {added['next_run']}; to start one now, run:" if added["next_run"] else
-                 "It has no schedule. To start a backup, run:")
-    reading = (f"Runs download and verify all content {_verified(added)}; if downloads cost money, see "
-               "--verify-every.\n" if added.get("verify_every_s") else "")
-    say(output, added, f"Added the backup target {name}, with {'a new' if added['is_new'] else 'the existing'} "
-                       f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
-                       f"restored without it.\n{reading}{following} raftmft backup run {name}")
+    following = (
+        f"The first backup runs at {added['next_run']}; to start one now, run:"
+        if added["next_run"]
+        else "It has no schedule. To start a backup, run:"
+    )
+    reading = (
+        f"Runs download and verify all content {_verified(added)}; if downloads cost money, see --verify-every.\n"
+        if added.get("verify_every_s")
+        else ""
+    )
+    say(
+        output,
+        added,
+        f"Added the backup target {name}, with {'a new' if added['is_new'] else 'the existing'} "
+        f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
+        f"restored without it.\n{reading}{following} raftmft backup run {name}",
+    )
     _warn(output, [added.get("storage_warning", "")])
 
 
 @target.command("set", epilog="Example: raftmft backup target set offsite --schedule '*/5 * * * *' --keep-last 12")
 @click.argument("name")
-@click.option("--location", help="Where the same repository is reached. Give it with all of its --s3-* or --sftp-* "
-                                 "options, for example to change the credentials.")
+@click.option(
+    "--location",
+    help="Where the same repository is reached. Give it with all of its --s3-* or --sftp-* "
+    "options, for example to change the credentials.",
+)
 @settings_options
 @target_options
-def set_(client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location],
-         **settings: Any) -> None:
+def set_(
+    client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location], **settings: Any
+) -> None:
     """Change the backup target NAME. Settings that are not given stay as they are."""
     given = click.get_current_context().params
     if location is None and any(value for option, value in given.items() if option.startswith(("s3_", "sftp_"))):
@@ -121,21 +167,38 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
     if not (body := _body(settings, None if location is None else locate(location))):
         raise click.UsageError("nothing to change; give at least one option.")
     changed = client.call("PATCH", route_of(name), body, timeout_s=TARGET_LIMIT_S)
-    hint = (f"\nTo see which snapshots the next prune deletes, run: raftmft backup prune {name} --dry-run"
-            if any(field.startswith("keep_") for field in body) else "")
-    say(output, changed, f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
-                         f"{_kept(changed)}; bandwidth {_rate(changed)}; verifies content {_verified(changed)}.{hint}")
+    hint = (
+        f"\nTo see which snapshots the next prune deletes, run: raftmft backup prune {name} --dry-run"
+        if any(field.startswith("keep_") for field in body)
+        else ""
+    )
+    say(
+        output,
+        changed,
+        f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
+        f"{_kept(changed)}; bandwidth {_rate(changed)}; verifies content {_verified(changed)}.{hint}",
+    )
     _warn(output, [changed.get("storage_warning", "")])
 
 
-@target.command("passphrase", epilog="Example: raftmft backup target passphrase nas --passphrase-file old.pass "
-                                     "--new-passphrase-file new.pass")
+@target.command(
+    "passphrase",
+    epilog="Example: raftmft backup target passphrase nas --passphrase-file old.pass --new-passphrase-file new.pass",
+)
 @click.argument("name")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
-              help="File (mode 0600) with the current passphrase, or - for standard input.  [env: "
-                   "RAFTMFT_PASSPHRASE_FILE]")
-@click.option("--new-passphrase-file", type=click.Path(), required=True,
-              help="File (mode 0600) with the new passphrase, or - for standard input.")
+@click.option(
+    "--passphrase-file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    type=click.Path(),
+    required=True,
+    help="File (mode 0600) with the current passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
+@click.option(
+    "--new-passphrase-file",
+    type=click.Path(),
+    required=True,
+    help="File (mode 0600) with the new passphrase, or - for standard input.",
+)
 def change_passphrase(client: Client, output: str, name: str, passphrase_file: str, new_passphrase_file: str) -> None:
     """Change the passphrase of the backup target NAME.
 
@@ -148,16 +211,22 @@ def change_passphrase(client: Client, output: str, name: str, passphrase_file: s
     """
     if passphrase_file == new_passphrase_file == "-" and not sys.stdin.isatty():
         raise click.UsageError("only one of the passphrases can come from standard input; give the other in a file.")
-    body = {"passphrase": passphrase(passphrase_file, least=1, prompt="Current passphrase"),
-            "new_passphrase": passphrase(new_passphrase_file, new=True, prompt="New passphrase")}
+    body = {
+        "passphrase": passphrase(passphrase_file, least=1, prompt="Current passphrase"),
+        "new_passphrase": passphrase(new_passphrase_file, new=True, prompt="New passphrase"),
+    }
     try:
         with progress("changing the passphrase"):
             changed = client.call("POST", f"{route_of(name)}/passphrase", body, timeout_s=TARGET_LIMIT_S)
     except (NodeUnreachable, NoQuorum, OutcomeUnknown) as error:
         raise type(error)(f"keep both passphrases and repeat this command, because {error}") from None
-    say(output, changed, f"Changed the passphrase of the backup target {name}. Keep it outside the cluster: all "
-                         f"snapshots at {changed['location']} need it.\nEarlier copies of the repository still open "
-                         "with the old passphrase, and contain the same keys.")
+    say(
+        output,
+        changed,
+        f"Changed the passphrase of the backup target {name}. Keep it outside the cluster: all "
+        f"snapshots at {changed['location']} need it.\nEarlier copies of the repository still open "
+        "with the old passphrase, and contain the same keys.",
+    )
     _warn(output, changed["warnings"])
 
 
@@ -168,9 +237,13 @@ def list_(client: Client, output: str) -> None:
     exit_if_json(output, listed)
     if not listed["targets"]:
         return click.echo("There are no backup targets; add one with raftmft backup target add.")
-    print_table(["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "VERIFIES CONTENT", "LOCATION"],
-                [[one["name"], _age(one), one["schedule"] or "none", _kept(one), _rate(one), _verified(one),
-                  one["location"]] for one in listed["targets"]])
+    print_table(
+        ["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "VERIFIES CONTENT", "LOCATION"],
+        [
+            [one["name"], _age(one), one["schedule"] or "none", _kept(one), _rate(one), _verified(one), one["location"]]
+            for one in listed["targets"]
+        ],
+    )
     for one in listed["targets"]:
         if one["job"]:
             click.echo(f"{one['name']}: {one['job']['kind']} in progress, {job_text(one['job'])}")

@@ -32,32 +32,60 @@ def acme() -> None:
 @acme.command(epilog="Example: raftmft https acme enable files.example.com --agree-terms")
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--directory", metavar="URL", help="The CA's ACME directory. The default is that of Let's Encrypt.")
-@click.option("--ca-file", type=click.Path(),
-              help="PEM file with the only CAs to trust for that URL, or 'none' to trust those of the system again.")
+@click.option(
+    "--ca-file",
+    type=click.Path(),
+    help="PEM file with the only CAs to trust for that URL, or 'none' to trust those of the system again.",
+)
 @click.option("--contact", metavar="ADDRESS", help="The mail address at which the CA can reach you, or 'none'.")
 @click.option("--agree-terms", is_flag=True, help="Agree to the CA's terms of service.")
-@click.option("--eab-kid", metavar="ID",
-              help="External account binding: the key ID, or 'none'. Another ID registers a new account.")
-@click.option("--eab-key-file", type=click.Path(),
-              help="External account binding: file that contains the HMAC key, or - for standard input.")
-@click.option("--key-type", type=click.Choice(["rsa", "ecdsa"]),
-              help="The certificate's key. The default is rsa, which older clients need.")
-@click.option("--profile", metavar="NAME",
-              help="A certificate profile that the CA offers, such as shortlived, or 'none' for its default.")
-@click.option("--dns-program", metavar="PATH",
-              help="Validate by DNS with this program, which the setting commands must allow, or 'none'.")
-@click.option("--dns-wait", "dns_wait_s", type=Period(),
-              help="How long DNS records take to spread. The default is 60s.")
+@click.option(
+    "--eab-kid",
+    metavar="ID",
+    help="External account binding: the key ID, or 'none'. Another ID registers a new account.",
+)
+@click.option(
+    "--eab-key-file",
+    type=click.Path(),
+    help="External account binding: file that contains the HMAC key, or - for standard input.",
+)
+@click.option(
+    "--key-type",
+    type=click.Choice(["rsa", "ecdsa"]),
+    help="The certificate's key. The default is rsa, which older clients need.",
+)
+@click.option(
+    "--profile",
+    metavar="NAME",
+    help="A certificate profile that the CA offers, such as shortlived, or 'none' for its default.",
+)
+@click.option(
+    "--dns-program",
+    metavar="PATH",
+    help="Validate by DNS with this program, which the setting commands must allow, or 'none'.",
+)
+@click.option(
+    "--dns-wait", "dns_wait_s", type=Period(), help="How long DNS records take to spread. The default is 60s."
+)
 @_no_wait
-def enable(client: Client, output: str, names: tuple[str, ...], ca_file: str | None, eab_key_file: str | None,
-           agree_terms: bool, no_wait: bool, **options: str | int | None) -> None:
+def enable(
+    client: Client,
+    output: str,
+    names: tuple[str, ...],
+    ca_file: str | None,
+    eab_key_file: str | None,
+    agree_terms: bool,
+    no_wait: bool,
+    **options: str | int | None,
+) -> None:
     """Order a certificate for these names, and keep renewing it.
 
     The CA connects to port 443 of each NAME, unless you give --dns-program. Clients that trust only the cluster's CA
     will reject the new certificate. Run the command again to change the names or options; omitted options are kept.
     """
-    body: dict[str, Any] = {name: "" if value == "none" else value for name, value in options.items()
-                            if value is not None}
+    body: dict[str, Any] = {
+        name: "" if value == "none" else value for name, value in options.items() if value is not None
+    }
     if ca_file is not None:
         body["ca"] = "" if ca_file == "none" else read_text(ca_file, "the CA file")
     if eab_key_file is not None:
@@ -125,16 +153,26 @@ def _print(output: str, about: dict[str, Any]) -> None:
     if settings is None:
         say(output, about, "ACME is off; see raftmft https acme enable --help")
         return
-    lines = [f"state: {about['state']}", f"names: {', '.join(settings['names'])}",
-             f"directory: {settings['directory']}", f"account: {about['account_url'] or 'none yet'}",
-             "challenge: " + (f"DNS-01 with {settings['dns_program']}" if settings["dns_program"] else "TLS-ALPN-01"),
-             "certificate: " + (f"for {', '.join(certificate['names'])}, valid until {second(certificate['expires'])}"
-                                if certificate else "none yet"),
-             f"order: {order['step']}, on {order['member']}" if order else f"next order: {second(about['next_order'])}"]
+    lines = [
+        f"state: {about['state']}",
+        f"names: {', '.join(settings['names'])}",
+        f"directory: {settings['directory']}",
+        f"account: {about['account_url'] or 'none yet'}",
+        "challenge: " + (f"DNS-01 with {settings['dns_program']}" if settings["dns_program"] else "TLS-ALPN-01"),
+        "certificate: "
+        + (
+            f"for {', '.join(certificate['names'])}, valid until {second(certificate['expires'])}"
+            if certificate
+            else "none yet"
+        ),
+        f"order: {order['step']}, on {order['member']}" if order else f"next order: {second(about['next_order'])}",
+    ]
     if settings.get("profile"):
         lines.insert(3, f"profile: {settings['profile']}")
     if window := about.get("renewal_window"):
-        lines.append(f"the CA's renewal window: {second(window['start'])} to {second(window['end'])}"
-                     + (window["explanation_url"] and f"; see {window['explanation_url']}"))
+        lines.append(
+            f"the CA's renewal window: {second(window['start'])} to {second(window['end'])}"
+            + (window["explanation_url"] and f"; see {window['explanation_url']}")
+        )
     say(output, about, "\n".join(map(one_line, lines)))
     print_warnings(about["warnings"])

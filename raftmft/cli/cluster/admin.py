@@ -20,8 +20,13 @@ from raftmft.text.addresses import is_loopback_url
 ROLE = click.Choice(ADMIN_ROLES)
 TUNNEL = "RAFTMFT_ADMIN_TUNNEL"
 """The Helm chart sets this variable to the command that forwards the admin port to an administrator's machine."""
-_ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), default="1d", show_default=True,
-                    help="How long the link is valid, such as 30m or 2d.")
+_ttl = click.option(
+    "--ttl",
+    type=Duration(MAX_INVITATION_MS // 86_400_000),
+    default="1d",
+    show_default=True,
+    help="How long the link is valid, such as 30m or 2d.",
+)
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft admin invite ann --role admin")
@@ -31,24 +36,32 @@ def admin() -> None:
 
 @admin.command(epilog="Example: raftmft admin add ann --role operator")
 @click.argument("name")
-@click.option("--role", type=ROLE, required=True,
-              help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
-                   "manager: manages only the users of groups that list this account as a manager.")
+@click.option(
+    "--role",
+    type=ROLE,
+    required=True,
+    help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
+    "manager: manages only the users of groups that list this account as a manager.",
+)
 def add(client: Client, output: str, name: str, role: str) -> None:
     """Add an administrator account.
 
     NAME is the name of the new account. It cannot sign in until its owner has opened a link from 'raftmft admin invite'
     and set up a password and one-time codes.
     """
-    say(output, client.call("POST", "/api/v1/admins", {"name": name, "role": role}),
+    say(
+        output,
+        client.call("POST", "/api/v1/admins", {"name": name, "role": role}),
         f"administrator {name} added; to get the link for the first sign-in, run: raftmft admin invite "
-        f"{shlex.quote(name)}")
+        f"{shlex.quote(name)}",
+    )
 
 
 @admin.command(epilog="Example: raftmft admin invite ann --role admin")
 @click.argument("name")
-@click.option("--role", type=ROLE,
-              help="Create the account first, with this role. See 'raftmft admin add' for the roles.")
+@click.option(
+    "--role", type=ROLE, help="Create the account first, with this role. See 'raftmft admin add' for the roles."
+)
 @_ttl
 def invite(client: Client, output: str, name: str, role: str | None, ttl: int) -> None:
     """Print the link for an administrator's first sign-in.
@@ -78,9 +91,18 @@ def reset(client: Client, output: str, preview: Preview, name: str, ttl: int) ->
 def list_admins(client: Client, output: str) -> None:
     """List the administrator accounts."""
     admins = client.get("/api/v1/admins")["admins"]
-    print_list(output, admins, ("name", "role", "state", "signs in by", "last sign-in"), lambda one: (
-        one["name"], one["role"], "enabled" if one["enabled"] else "disabled", one["signs_in_by"],
-        one["last_sign_in"] or "never"))
+    print_list(
+        output,
+        admins,
+        ("name", "role", "state", "signs in by", "last sign-in"),
+        lambda one: (
+            one["name"],
+            one["role"],
+            "enabled" if one["enabled"] else "disabled",
+            one["signs_in_by"],
+            one["last_sign_in"] or "never",
+        ),
+    )
 
 
 @admin.command("set-role", epilog="Example: raftmft admin set-role ann viewer")
@@ -132,19 +154,35 @@ def oidc() -> None:
     """Manage single sign-on with OpenID Connect."""
 
 
-@oidc.command("set", epilog="Example: raftmft admin oidc set https://login.example --client-id raftmft "
-                            "--secret-file secret.txt --grant sftp-admins=admin")
+@oidc.command(
+    "set",
+    epilog="Example: raftmft admin oidc set https://login.example --client-id raftmft "
+    "--secret-file secret.txt --grant sftp-admins=admin",
+)
 @click.argument("issuer")
-@click.option("--client-id", required=True,
-              help="The client ID under which this cluster is registered at the provider.")
-@click.option("--secret-file", type=click.Path(),
-              help="File that contains the client secret. Omit it for a public client.")
-@click.option("--grant", "grants", multiple=True, required=True, metavar="VALUE=ROLE",
-              help="Give ROLE to anyone whose claim contains VALUE. Can be repeated.")
-@click.option("--claim", default="groups", show_default=True,
-              help="The claim in the ID token or userinfo that --grant is matched against, such as roles.")
-@click.option("--scope", default="openid profile email", show_default=True,
-              help="The scopes to request from the provider.")
+@click.option(
+    "--client-id", required=True, help="The client ID under which this cluster is registered at the provider."
+)
+@click.option(
+    "--secret-file", type=click.Path(), help="File that contains the client secret. Omit it for a public client."
+)
+@click.option(
+    "--grant",
+    "grants",
+    multiple=True,
+    required=True,
+    metavar="VALUE=ROLE",
+    help="Give ROLE to anyone whose claim contains VALUE. Can be repeated.",
+)
+@click.option(
+    "--claim",
+    default="groups",
+    show_default=True,
+    help="The claim in the ID token or userinfo that --grant is matched against, such as roles.",
+)
+@click.option(
+    "--scope", default="openid profile email", show_default=True, help="The scopes to request from the provider."
+)
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the OpenID Connect provider.
 
@@ -171,8 +209,13 @@ def remove_provider(client: Client, output: str) -> None:
 
 def _tell_provider(output: str, value: dict[str, Any]) -> None:
     found = value["provider"]
-    text = "no identity provider; see raftmft admin oidc set --help" if found is None else (
-        f"{found['issuer']}, as client {found['client_id']}\nroles by {found['claim']}: {', '.join(found['grants'])}")
+    text = (
+        "no identity provider; see raftmft admin oidc set --help"
+        if found is None
+        else (
+            f"{found['issuer']}, as client {found['client_id']}\nroles by {found['claim']}: {', '.join(found['grants'])}"
+        )
+    )
     say(output, value, f"{text}\nredirect URI to allow at the provider: {value['redirect_uri']}")
 
 

@@ -22,9 +22,13 @@ def admin_token() -> None:
 
 @admin_token.command(epilog="Example: raftmft admin-token create ops --role operator > ops.token")
 @click.argument("name")
-@click.option("--role", type=click.Choice(ADMIN_ROLES), required=True,
-              help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
-                   "manager: manages only the users of groups that list token:NAME as a manager.")
+@click.option(
+    "--role",
+    type=click.Choice(ADMIN_ROLES),
+    required=True,
+    help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
+    "manager: manages only the users of groups that list token:NAME as a manager.",
+)
 def create(client: Client, output: str, name: str, role: str) -> None:
     """Create a token and print it.
 

@@ -19,8 +19,10 @@ from raftmft.text.display import counted, one_line
 LIMIT_S = 180.0
 ITEM_LIMIT_S = 0.05
 """The additional time for each item of a file, because many kinds of item need a log entry of their own."""
-OLD_NODE = ("rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "
-            "older version; export from an upgraded node")
+OLD_NODE = (
+    "rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "
+    "older version; export from an upgraded node"
+)
 
 
 def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:
@@ -32,15 +34,30 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft apply -f cluster.yaml --dry-run")
-@click.option("-f", "--file", type=click.File("rb"), required=True,
-              help="The configuration file, in YAML or JSON. Use - for standard input.")
-@click.option("--dry-run", is_flag=True,
-              help="Show the changes and any data that they would delete, without changing anything.")
-@click.option("--prune", is_flag=True,
-              help="Also remove items that are missing from a section of the file, unless they contain files.")
+@click.option(
+    "-f",
+    "--file",
+    type=click.File("rb"),
+    required=True,
+    help="The configuration file, in YAML or JSON. Use - for standard input.",
+)
+@click.option(
+    "--dry-run", is_flag=True, help="Show the changes and any data that they would delete, without changing anything."
+)
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Also remove items that are missing from a section of the file, unless they contain files.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@click.option("--schema", is_flag=True, is_eager=True, expose_value=False, callback=_print_schema,
-              help="Print the JSON Schema of the file and exit. This does not need a cluster.")
+@click.option(
+    "--schema",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_schema,
+    help="Print the JSON Schema of the file and exit. This does not need a cluster.",
+)
 def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
     """Configure the cluster from a YAML or JSON file.
 
@@ -72,8 +89,11 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft export > cluster.yaml")
-@click.option("--with-hashes", is_flag=True,
-              help="Include password hashes, for moving users to another cluster. Keep the output private.")
+@click.option(
+    "--with-hashes",
+    is_flag=True,
+    help="Include password hashes, for moving users to another cluster. Keep the output private.",
+)
 def export(client: Client, output: str, with_hashes: bool) -> None:
     """Print the cluster's configuration as YAML or JSON.
 
@@ -110,8 +130,9 @@ def _directory_of(file: IO[bytes]) -> Path:
 def _send(client: Client, body: dict[str, Any], *, dry_run: bool) -> Any:
     items = sum(len(section) for section in body["document"].values() if isinstance(section, dict))
     with progress("checking" if dry_run else "applying"):
-        return client.call("POST", "/api/v1/apply", {**body, "dry_run": dry_run},
-                           timeout_s=LIMIT_S + ITEM_LIMIT_S * items)
+        return client.call(
+            "POST", "/api/v1/apply", {**body, "dry_run": dry_run}, timeout_s=LIMIT_S + ITEM_LIMIT_S * items
+        )
 
 
 def _confirm(preview: dict[str, Any]) -> None:

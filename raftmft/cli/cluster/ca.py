@@ -42,10 +42,16 @@ def show(client: Client, output: str) -> None:
 
 
 @ca.command(cls=PreviewedCommand, epilog="Example: raftmft ca rotate --overlap 1d")
-@click.option("--overlap", type=Duration(least=0),
-              help="How long clients still see the previous CA, from 0s to 365d.  [default: 30d]")
-@click.option("--allow-offline", is_flag=True,
-              help="Rotate although members are unreachable. They get the new key when they return.")
+@click.option(
+    "--overlap",
+    type=Duration(least=0),
+    help="How long clients still see the previous CA, from 0s to 365d.  [default: 30d]",
+)
+@click.option(
+    "--allow-offline",
+    is_flag=True,
+    help="Rotate although members are unreachable. They get the new key when they return.",
+)
 def rotate(client: Client, output: str, preview: Preview, overlap: int | None, allow_offline: bool) -> None:
     """Replace the CA and its key.
 
@@ -69,9 +75,19 @@ def finish(client: Client, output: str, preview: Preview) -> None:
 
 def _show(about: dict[str, Any], output: str) -> None:
     exit_if_json(output, about)
-    print_table(("fingerprint", "state", "valid until", "members", "clients"), [
-        (one["fingerprint"][:16], one["state"], one["expires"], "yes" if one["used_by_members"] else "no",
-         "yes" if one["used_for_clients"] else "no") for one in about["authorities"]])
+    print_table(
+        ("fingerprint", "state", "valid until", "members", "clients"),
+        [
+            (
+                one["fingerprint"][:16],
+                one["state"],
+                one["expires"],
+                "yes" if one["used_by_members"] else "no",
+                "yes" if one["used_for_clients"] else "no",
+            )
+            for one in about["authorities"]
+        ],
+    )
     click.echo(f"next automatic rotation: {about['rotates']}")
     click.echo("bundles: raftmft https ca (HTTPS and FTPS), raftmft ca show (admin port)")
     if about["warning"]:

@@ -28,8 +28,12 @@ def list_certs(client: Client, output: str) -> None:
     A certificate in the state 'listed' is accepted. Retired and revoked certificates are permanently rejected.
     """
     certs = client.get("/api/v1/certs")["certs"]
-    print_list(output, certs, ("member", "fingerprint", "state", "valid until", "added"), lambda c: (
-        c["name"], c["fingerprint"][:16], c["state"], c["not_after"], c["added"]))
+    print_list(
+        output,
+        certs,
+        ("member", "fingerprint", "state", "valid until", "added"),
+        lambda c: (c["name"], c["fingerprint"][:16], c["state"], c["not_after"], c["added"]),
+    )
 
 
 @cert.command(epilog="Example: raftmft cert renew --data-dir /var/lib/raftmft")

@@ -38,13 +38,20 @@ def sync(client: Client, output: str) -> int:
         print_json(found)
     else:
         damaged = len({row["version"] for row in found["lacking"]})  # a file and its events count once
-        click.echo(f"{counted(found['files'], 'file')} with {counted(found['chunks'], 'chunk')}: "
-                   + (f"{damaged} of them " + ("lacks" if damaged == 1 else "lack")
-                      + " copies" if found["lacking"] else "each chunk is on all members that should store it"))
+        click.echo(
+            f"{counted(found['files'], 'file')} with {counted(found['chunks'], 'chunk')}: "
+            + (
+                f"{damaged} of them " + ("lacks" if damaged == 1 else "lack") + " copies"
+                if found["lacking"]
+                else "each chunk is on all members that should store it"
+            )
+        )
         show(found)
         if found["differing"]:
-            click.echo(f"the state of {', '.join(found['differing'])} differs from this member's, so this result may "
-                       "be wrong; see raftmft status")
+            click.echo(
+                f"the state of {', '.join(found['differing'])} differs from this member's, so this result may "
+                "be wrong; see raftmft status"
+            )
     return FAILED if found["lacking"] or found["differing"] else 0
 
 
@@ -59,8 +66,13 @@ def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
             for row in page["lacking"]:
                 _add(lacking, row)
             if position is None:
-                return {"files": files, "chunks": chunks, "silent": sorted(silent), "lacking": list(lacking.values()),
-                        "differing": page.get("differing", [])}
+                return {
+                    "files": files,
+                    "chunks": chunks,
+                    "silent": sorted(silent),
+                    "lacking": list(lacking.values()),
+                    "differing": page.get("differing", []),
+                }
             shown(f"{files} of {max(files, page['of'])} files, {counted(chunks, 'chunk')}")
 
 
@@ -81,14 +93,19 @@ def show(found: dict[str, Any]) -> None:
         click.echo(f"no answer from {', '.join(found['silent'])}: copies there do not count")
     rows = found["lacking"]
     if rows:
-        print_table(("file", "health", "chunks", "missing on", "size"), [
-            (_name(row), row["health"], row["lacking"], " ".join(row["missing_on"]), size_text(row["size"]))
-            for row in rows[:MOST_SHOWN]])
+        print_table(
+            ("file", "health", "chunks", "missing on", "size"),
+            [
+                (_name(row), row["health"], row["lacking"], " ".join(row["missing_on"]), size_text(row["size"]))
+                for row in rows[:MOST_SHOWN]
+            ],
+        )
     if len(rows) > MOST_SHOWN:
         click.echo(f"and {len(rows) - MOST_SHOWN} more; use -o json to list them all")
     if restoring := sum(row["health"] == "restoring" for row in rows):
-        click.echo(f"{counted(restoring, 'item is', 'items are')} still being restored from the backup; see raftmft "
-                   "status")
+        click.echo(
+            f"{counted(restoring, 'item is', 'items are')} still being restored from the backup; see raftmft status"
+        )
     remedies = dict.fromkeys(f"lost {row['what']}: {row['remedy']}" for row in rows if row.get("remedy"))
     for line in list(remedies)[:MAX_REMEDIES]:
         click.echo(line)

@@ -27,8 +27,12 @@ def config() -> None:
 def list_options(client: Client, output: str) -> None:
     """List the options with their values and descriptions."""
     options = client.get("/api/v1/config")["options"]
-    print_list(output, options, ("key", "value", "default", "what"), lambda o: (
-        o["key"], _shown(o), o["default"] if o["is_set"] else o["value"], o["help"]))
+    print_list(
+        output,
+        options,
+        ("key", "value", "default", "what"),
+        lambda o: (o["key"], _shown(o), o["default"] if o["is_set"] else o["value"], o["help"]),
+    )
 
 
 def _shown(option: dict[str, Any]) -> str:

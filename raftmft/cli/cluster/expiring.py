@@ -29,9 +29,18 @@ def expiring(client: Client, output: str, within: int, user: str | None) -> None
         raise RaftmftError("this node's version cannot list what expires; use an upgraded node") from None
     exit_if_json(output, found)
     if found["items"]:
-        print_table(("expires", "of", "what", "fix"), [
-            (second(item["expires"]) + " (expired)" * item["expired"], f"{item['owner']} {item['name']}".strip(),
-             item["what"], f"{item['fix'].removesuffix('.')}: {item['command']}") for item in found["items"]])
+        print_table(
+            ("expires", "of", "what", "fix"),
+            [
+                (
+                    second(item["expires"]) + " (expired)" * item["expired"],
+                    f"{item['owner']} {item['name']}".strip(),
+                    item["what"],
+                    f"{item['fix'].removesuffix('.')}: {item['command']}",
+                )
+                for item in found["items"]
+            ],
+        )
     else:
         click.echo("nothing was found that expires in this period")
     print_warnings(f"not checked: {line}" for line in found["unchecked"])

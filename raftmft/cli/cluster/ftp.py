@@ -55,8 +55,13 @@ def _row(member: dict[str, Any]) -> tuple[str, ...]:
     if not member["is_known"]:
         return member["name"], "no response", "", "", ""
     advertised = member["advertise"] or ("auto" if member["passive_ports"] else "")
-    return (member["name"], member["explicit"] or "off", member["implicit"] or "off", member["passive_ports"] or "",
-            advertised)
+    return (
+        member["name"],
+        member["explicit"] or "off",
+        member["implicit"] or "off",
+        member["passive_ports"] or "",
+        advertised,
+    )
 
 
 @ftp.group("client-ca", epilog="Example: raftmft ftp client-ca list")
@@ -121,8 +126,12 @@ def list_certificates(client: Client, output: str) -> None:
 
     They are inactive while 'raftmft ftp client-ca list' is empty, because no client is then asked for a certificate.
     """
-    print_list(output, _call(client, "GET", CLIENT_CERTS)["certificates"], ("user", "state", "expires", "fingerprint"),
-               lambda one: (one["user"], one["state"], second(one["expires"]), one["fingerprint"]))
+    print_list(
+        output,
+        _call(client, "GET", CLIENT_CERTS)["certificates"],
+        ("user", "state", "expires", "fingerprint"),
+        lambda one: (one["user"], one["state"], second(one["expires"]), one["fingerprint"]),
+    )
 
 
 @client_cert.command(epilog="Example: raftmft ftp client-cert accept acme acme.crt")
@@ -139,12 +148,17 @@ def accept(client: Client, output: str, user: str, certificate: str) -> None:
         certificate = _text_of(click.File("rb").convert(certificate, None, click.get_current_context()), "partner")
     answer = _call(client, "POST", _route_of(user), {"certificate": certificate})
     print_warnings(answer["warnings"])
-    say(output, answer, f"Accepted {answer['fingerprint']} for {one_line(answer['user'])}.\n"
-                        f"It expires at {second(answer['expires'])}. Its renewal must be accepted too.")
+    say(
+        output,
+        answer,
+        f"Accepted {answer['fingerprint']} for {one_line(answer['user'])}.\n"
+        f"It expires at {second(answer['expires'])}. Its renewal must be accepted too.",
+    )
 
 
-@client_cert.command("remove", cls=PreviewedCommand,
-                     epilog="Example: raftmft ftp client-cert remove acme SHA256:9f86d081...")
+@client_cert.command(
+    "remove", cls=PreviewedCommand, epilog="Example: raftmft ftp client-cert remove acme SHA256:9f86d081..."
+)
 @click.argument("user")
 @click.argument("fingerprint")
 def remove_certificate(client: Client, output: str, preview: Preview, user: str, fingerprint: str) -> None:

@@ -50,8 +50,14 @@ def audit(client: Client, output: str, member: str | None, no_wait: bool) -> int
     before = {row["name"]: row["audited"] for row in client.get("/api/v1/gc")["members"]}
     value = _perform(client, "audit", member, waits=not no_wait)
     code = _show(output, value)
-    _require("audit", [row for row in value["members"] if row["audited"] in (None, before.get(row["name"]))
-                       and not (no_wait and row["state"] in _BUSY)])
+    _require(
+        "audit",
+        [
+            row
+            for row in value["members"]
+            if row["audited"] in (None, before.get(row["name"])) and not (no_wait and row["state"] in _BUSY)
+        ],
+    )
     return code
 
 
@@ -95,8 +101,9 @@ def _perform(client: Client, action: str, member: str | None, *, waits: bool) ->
 
 def _require(what: str, failed: list[dict[str, Any]]) -> None:
     if failed:
-        raise RaftmftError(f"the {what} did not complete on {', '.join(row['name'] for row in failed)}; "
-                           "see raftmft gc status")
+        raise RaftmftError(
+            f"the {what} did not complete on {', '.join(row['name'] for row in failed)}; see raftmft gc status"
+        )
 
 
 def _show(output: str, value: dict[str, Any]) -> int:
@@ -105,11 +112,23 @@ def _show(output: str, value: dict[str, Any]) -> int:
         print_json(value)
     else:
         click.echo(f"reference counts are audited {'every ' + counted(days, 'day') if days else 'only on request'}")
-        print_table(("name", "state", "queued", "oldest", "deleted", "last audit", "disagreements"), [
-            (row["name"], row["state"], *[""] * 5) if row["state"] == "silent" else
-            (row["name"], row["state"], row["queued"], age_text(row["queue_age_s"]) if row["queue_age_s"] else "",
-             size_text(row["deleted_bytes"]), (row["audited"] or "never")[:16], row["disagreements"])
-            for row in members])
+        print_table(
+            ("name", "state", "queued", "oldest", "deleted", "last audit", "disagreements"),
+            [
+                (row["name"], row["state"], *[""] * 5)
+                if row["state"] == "silent"
+                else (
+                    row["name"],
+                    row["state"],
+                    row["queued"],
+                    age_text(row["queue_age_s"]) if row["queue_age_s"] else "",
+                    size_text(row["deleted_bytes"]),
+                    (row["audited"] or "never")[:16],
+                    row["disagreements"],
+                )
+                for row in members
+            ],
+        )
         for row in members:
             if row["problem"]:
                 click.echo(f"{row['name']}: {row['problem']}")

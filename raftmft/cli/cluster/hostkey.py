@@ -78,9 +78,12 @@ def add(client: Client, output: str, kind: str) -> None:
 
 
 @hostkey.command(cls=PreviewedCommand, epilog="Example: raftmft hostkey rotate --overlap 14d")
-@click.option("--overlap", type=Duration(least=0),
-              help="How long the new keys are announced before they are used, such as 14d. With 0s they are used "
-                   f"immediately, and clients show a warning.  [default: {DEFAULT_OVERLAP}]")
+@click.option(
+    "--overlap",
+    type=Duration(least=0),
+    help="How long the new keys are announced before they are used, such as 14d. With 0s they are used "
+    f"immediately, and clients show a warning.  [default: {DEFAULT_OVERLAP}]",
+)
 @click.option("--now", is_flag=True, help="End the overlap of the current rotation, and switch to the new keys.")
 def rotate(client: Client, output: str, preview: Preview, overlap: int | None, now: bool) -> None:
     """Replace the host keys after an overlap period.
@@ -101,8 +104,9 @@ def rotate(client: Client, output: str, preview: Preview, overlap: int | None, n
         click.echo(LEARNING)
 
 
-@hostkey.command(cls=PreviewedCommand,
-                 epilog="Example: raftmft hostkey remove SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM")
+@hostkey.command(
+    cls=PreviewedCommand, epilog="Example: raftmft hostkey remove SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM"
+)
 @click.argument("fingerprint")
 def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> None:
     """Remove a host key.
@@ -123,8 +127,10 @@ def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
     [HOST]:PORT. The default is the addresses of all members.
     """
     if not names:
-        names = tuple(member["host"] if member["sftp_port"] == SSH_PORT else f"[{member['host']}]:{member['sftp_port']}"
-                      for member in client.get("/api/v1/members")["members"])
+        names = tuple(
+            member["host"] if member["sftp_port"] == SSH_PORT else f"[{member['host']}]:{member['sftp_port']}"
+            for member in client.get("/api/v1/members")["members"]
+        )
     keys = client.get("/api/v1/hostkeys")["host_keys"]
     lines = [f"{','.join(names)} {key['line']}" for key in keys if key["state"] != "previous"]
     say(output, lines, "\n".join(lines))
@@ -132,5 +138,9 @@ def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
 
 def _show(value: dict[str, Any], output: str) -> None:
     keys = value["host_keys"]
-    print_list(output, keys, ("type", "fingerprint", "state", "since", "current from"), lambda k: (
-        k["type"], k["fingerprint"], k["state"], k["since"], k["current_from"] or ""))
+    print_list(
+        output,
+        keys,
+        ("type", "fingerprint", "state", "since", "current from"),
+        lambda k: (k["type"], k["fingerprint"], k["state"], k["since"], k["current_from"] or ""),
+    )

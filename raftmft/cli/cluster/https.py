@@ -11,8 +11,11 @@ from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.text.display import one_line
 
-_SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)",
-            "acme": "issued by ACME (see raftmft https acme show)"}
+_SOURCES = {
+    "site": "from the setting https_certificate",
+    "cluster": "issued by the cluster (see raftmft https ca)",
+    "acme": "issued by ACME (see raftmft https acme show)",
+}
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft https show")
@@ -35,8 +38,10 @@ def show(client: Client, output: str) -> None:
     """
     about = client.get("/api/v1/https")
     exit_if_json(output, about)
-    print_table(("member", "url", "certificate group"),
-                [(one["name"], one["url"] or "off", one["certificate_group"] or "none") for one in about["members"]])
+    print_table(
+        ("member", "url", "certificate group"),
+        [(one["name"], one["url"] or "off", one["certificate_group"] or "none") for one in about["members"]],
+    )
     click.echo(f"public URL: {about['public_url'] or 'not set (option https.public_url)'}")
     print_certificate(about)
 

@@ -23,13 +23,20 @@ from raftmft.node.host.export_receipts import Receipt, write_receipt
 from raftmft.node.host.owner import as_owner
 
 passphrase_option = click.option(
-    "--passphrase-file", "passphrase_file", envvar="RAFTMFT_PASSPHRASE_FILE", required=True, type=click.Path(),
+    "--passphrase-file",
+    "passphrase_file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    required=True,
+    type=click.Path(),
     help="File (mode 0600) with the passphrase on one line. Use - to read it from standard input, or to be prompted on "
-         "a terminal.  [env: RAFTMFT_PASSPHRASE_FILE]")
+    "a terminal.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
 
 
-@click.group(cls=CommandGroup,
-             epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out cluster.key")
+@click.group(
+    cls=CommandGroup,
+    epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out cluster.key",
+)
 def key() -> None:
     """Export the cluster key for disaster recovery.
 
@@ -38,11 +45,20 @@ def key() -> None:
 
 
 @key.command(epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out my.export")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="A member's data directory. Its node does not need to be running.  [env: RAFTMFT_DATA_DIR]")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    required=True,
+    type=click.Path(readable=False),
+    help="A member's data directory. Its node does not need to be running.  [env: RAFTMFT_DATA_DIR]",
+)
 @passphrase_option
-@click.option("--out", required=True, type=click.Path(),
-              help="The file to create, with mode 0600. An existing file is never overwritten.")
+@click.option(
+    "--out",
+    required=True,
+    type=click.Path(),
+    help="The file to create, with mode 0600. An existing file is never overwritten.",
+)
 @output_option
 def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
     """Export the cluster key, encrypted with a passphrase.
@@ -55,8 +71,10 @@ def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
     await_rotation(node)
     seed, keys = _held(member)
     if not keys:
-        raise ConfigError(f"{member.cluster_key} currently contains no key, because the cluster key was rotated while "
-                          "this member was offline; run its node until it has the new key, or export on another member")
+        raise ConfigError(
+            f"{member.cluster_key} currently contains no key, because the cluster key was rotated while "
+            "this member was offline; run its node until it has the new key, or export on another member"
+        )
     secret = passphrase(passphrase_file, new=True)
     made = KeyExport(seed.cluster, seed.cluster_id, time.time_ns() // 1_000_000, keys)
     write_export(Path(out).absolute(), made, secret)
@@ -69,8 +87,12 @@ def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
 @key.command(epilog="Example: raftmft key verify cluster.export --passphrase-file pass --against /var/lib/raftmft")
 @click.argument("file", type=click.Path())
 @passphrase_option
-@click.option("--against", metavar="DATA_DIR", type=click.Path(),
-              help="Also check that the export contains every key that the member with this data directory has.")
+@click.option(
+    "--against",
+    metavar="DATA_DIR",
+    type=click.Path(),
+    help="Also check that the export contains every key that the member with this data directory has.",
+)
 @output_option
 def verify(file: str, passphrase_file: str, against: str | None, output: str) -> None:
     """Verify a key export.
@@ -91,17 +113,25 @@ def _record(member: DataDir, node: Client, made: KeyExport) -> None:
         with as_owner(member.path):
             receipt = write_receipt(member, Receipt(made.cluster, made.cluster_id, made.made_ms, names))
     except OSError as error:
-        click.echo(f"Warning: the cluster cannot record this export, because {member.path} cannot be written "
-                   f"({error.strerror}); to be warned when it is outdated, export on another member", err=True)
+        click.echo(
+            f"Warning: the cluster cannot record this export, because {member.path} cannot be written "
+            f"({error.strerror}); to be warned when it is outdated, export on another member",
+            err=True,
+        )
         return
     if not await_record(node, receipt):
-        click.echo(f"The cluster records this export when this member's node runs with a quorum at feature level "
-                   f"{FULL_BACKUPS} or higher. A stopped member may have missed a rotation; "
-                   "raftmft status will then say so.",
-                   err=True)
+        click.echo(
+            f"The cluster records this export when this member's node runs with a quorum at feature level "
+            f"{FULL_BACKUPS} or higher. A stopped member may have missed a rotation; "
+            "raftmft status will then say so.",
+            err=True,
+        )
     elif is_outdated(node):
-        click.echo("Warning: the cluster key is being rotated, so this export is already outdated; run raftmft key "
-                   "export again", err=True)
+        click.echo(
+            "Warning: the cluster key is being rotated, so this export is already outdated; run raftmft key "
+            "export again",
+            err=True,
+        )
 
 
 def _held(member: DataDir) -> tuple[Seed, tuple[RingKey, ...]]:
@@ -113,17 +143,29 @@ def _held(member: DataDir) -> tuple[Seed, tuple[RingKey, ...]]:
 def _compare(file: str, found: KeyExport, member: DataDir) -> None:
     seed, keys = _held(member)
     if seed.cluster_id != found.cluster_id:
-        raise RaftmftError(f"{file} belongs to the cluster {found.cluster} (id {found.cluster_id}), but {member.path} "
-                           f"belongs to {seed.cluster} (id {seed.cluster_id}); give an export of that cluster")
+        raise RaftmftError(
+            f"{file} belongs to the cluster {found.cluster} (id {found.cluster_id}), but {member.path} "
+            f"belongs to {seed.cluster} (id {seed.cluster_id}); give an export of that cluster"
+        )
     exported = {entry.name: entry.key for entry in found.keys}
     if any(exported.get(entry.name) != entry.key for entry in keys):
-        raise RaftmftError(f"{file} lacks a cluster key that {member.path} has, because the key was rotated after the "
-                           "export; create a new one with raftmft key export")
+        raise RaftmftError(
+            f"{file} lacks a cluster key that {member.path} has, because the key was rotated after the "
+            "export; create a new one with raftmft key export"
+        )
 
 
 def _show(file: str, found: KeyExport, output: str) -> None:
     made = f"{datetime.fromtimestamp(found.made_ms / 1000, timezone.utc):%Y-%m-%dT%H:%M:%SZ}"
     names = [entry.name or FIRST_KEY for entry in found.keys]
-    say(output, {"file": str(Path(file).absolute()), "cluster": found.cluster, "cluster_id": found.cluster_id,
-                 "made": made, "keys": names},
-        f"{file}: {', '.join(names)} cluster key of {found.cluster} (id {found.cluster_id}), made {made}")
+    say(
+        output,
+        {
+            "file": str(Path(file).absolute()),
+            "cluster": found.cluster,
+            "cluster_id": found.cluster_id,
+            "made": made,
+            "keys": names,
+        },
+        f"{file}: {', '.join(names)} cluster key of {found.cluster} (id {found.cluster_id}), made {made}",
+    )

@@ -48,5 +48,10 @@ def remove(client: Client, output: str) -> None:
 
 def _print(answer: dict[str, Any], output: str) -> None:
     found = answer["logo"]
-    say(output, answer, "No logo is set; the web client shows the default icon." if found is None else
-        f"The logo is {found['type']}, {counted(found['size'], 'byte')}, SHA-256 {found['sha256']}")
+    say(
+        output,
+        answer,
+        "No logo is set; the web client shows the default icon."
+        if found is None
+        else f"The logo is {found['type']}, {counted(found['size'], 'byte')}, SHA-256 {found['sha256']}",
+    )

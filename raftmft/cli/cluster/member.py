@@ -40,12 +40,37 @@ def list_members(client: Client, output: str) -> None:
     exit_if_json(output, members)
     zoned, has_https = any(m.get("zone") for m in members), any(m.get("https") for m in members)
     print_table(
-        ("name", *(("zone",) if zoned else ()), "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version",
-         "feature level", "state", *(("https",) if has_https else ())),
+        (
+            "name",
+            *(("zone",) if zoned else ()),
+            "id",
+            "mode",
+            "weight",
+            "host",
+            "sftp",
+            "peer",
+            "gossip",
+            "version",
+            "feature level",
+            "state",
+            *(("https",) if has_https else ()),
+        ),
         [
-            (m["name"], *((m["zone"],) if zoned else ()), m["id"], m["mode"], m["weight"], m["host"], m["sftp_port"],
-             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"], m.get("state", "unknown"),
-             *((m["https"] or "off",) if has_https else ()))
+            (
+                m["name"],
+                *((m["zone"],) if zoned else ()),
+                m["id"],
+                m["mode"],
+                m["weight"],
+                m["host"],
+                m["sftp_port"],
+                m["peer_port"],
+                m["gossip_port"],
+                m["version"],
+                m["feature_level"],
+                m.get("state", "unknown"),
+                *((m["https"] or "off",) if has_https else ()),
+            )
             for m in members
         ],
     )
@@ -53,11 +78,19 @@ def list_members(client: Client, output: str) -> None:
 
 @member.command(epilog="Example: raftmft member drain n2 --wait && systemctl stop raftmft")
 @click.argument("name")
-@click.option("--wait", is_flag=True,
-              help="Wait until the member can be stopped safely: it has no clients left, and the others can serve "
-                   "without it. The exit code is 1 if it cannot.")
-@click.option("--timeout", type=click.FloatRange(min=0), default=600.0, show_default=True,
-              help="How long --wait may take, in seconds.")
+@click.option(
+    "--wait",
+    is_flag=True,
+    help="Wait until the member can be stopped safely: it has no clients left, and the others can serve "
+    "without it. The exit code is 1 if it cannot.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=600.0,
+    show_default=True,
+    help="How long --wait may take, in seconds.",
+)
 def drain(client: Client, output: str, name: str, wait: bool, timeout: float) -> None:
     """Send new sessions to other members.
 
@@ -71,8 +104,10 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
         raise RaftmftError(f"it is not safe to stop {name}: {needed}. Nothing was changed; see raftmft status")
     answer = _set(client, name, mode="draining")
     if left := wait_until_spared(client, name, _path(name), timeout):
-        raise RaftmftError(f"it is not safe to stop {name} after {timeout:g} s: {left}. It stays drained; see raftmft "
-                           f"sessions list, or cancel the drain with raftmft member undrain {name}")
+        raise RaftmftError(
+            f"it is not safe to stop {name} after {timeout:g} s: {left}. It stays drained; see raftmft "
+            f"sessions list, or cancel the drain with raftmft member undrain {name}"
+        )
     say(output, answer, f"it is safe to stop {name}; afterwards run raftmft member undrain {name}")
 
 
@@ -136,15 +171,28 @@ def transfer_leader(client: Client, output: str, name: str) -> None:
 
 @member.command(cls=PreviewedCommand, epilog="Example: raftmft member remove n3")
 @click.argument("name")
-@click.option("--force", is_flag=True,
-              help="Remove the member immediately, and restore the missing copies afterward. Use this for a dead or "
-                   "stolen host.")
-@click.option("--timeout", type=click.FloatRange(min=0), default=3600.0, show_default=True,
-              help="How long to wait for its chunks to be copied, in seconds.")
-@click.option("--drain-timeout", type=click.FloatRange(min=0), default=20.0, show_default=True,
-              help="How long to wait for its sessions to end, in seconds.")
-def remove(client: Client, output: str, preview: Preview, name: str, force: bool, timeout: float,
-           drain_timeout: float) -> None:
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Remove the member immediately, and restore the missing copies afterward. Use this for a dead or stolen host.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=3600.0,
+    show_default=True,
+    help="How long to wait for its chunks to be copied, in seconds.",
+)
+@click.option(
+    "--drain-timeout",
+    type=click.FloatRange(min=0),
+    default=20.0,
+    show_default=True,
+    help="How long to wait for its sessions to end, in seconds.",
+)
+def remove(
+    client: Client, output: str, preview: Preview, name: str, force: bool, timeout: float, drain_timeout: float
+) -> None:
     """Remove a member permanently.
 
     Without --force, the chunks of the member NAME are first copied to the other members, which can take hours. The

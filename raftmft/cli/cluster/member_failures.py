@@ -36,9 +36,19 @@ def list_failures(client: Client, output: str) -> None:
     if not found["failures"]:
         click.echo("no member is known to fail where others succeed")
         return
-    print_table(("member", "service", "since", "state", "error"), [
-        (one["member"], one["service"], second(one["since"]), "ignored" if one["ignored"] else "reported", one["error"])
-        for one in found["failures"]])
+    print_table(
+        ("member", "service", "since", "state", "error"),
+        [
+            (
+                one["member"],
+                one["service"],
+                second(one["since"]),
+                "ignored" if one["ignored"] else "reported",
+                one["error"],
+            )
+            for one in found["failures"]
+        ],
+    )
     print_warnings(["only the first failures of each member are listed"] * found["truncated"])
 
 
@@ -68,8 +78,9 @@ def report(client: Client, output: str, name: str, service: str | None) -> None:
 
 def _change(client: Client, name: str, verb: str, service: str | None) -> Any:
     with _upgraded():
-        return client.call("POST", f"{_PATH}/{quote(name, safe='')}/{verb}",
-                           {} if service is None else {"service": service})
+        return client.call(
+            "POST", f"{_PATH}/{quote(name, safe='')}/{verb}", {} if service is None else {"service": service}
+        )
 
 
 @contextmanager

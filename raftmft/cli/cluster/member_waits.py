@@ -47,17 +47,23 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
                     obstacle = what_stops(name, leaving["state"], lacking) if lacking else ""
                     stopped_at = min(stopped_at, now) if obstacle else float("inf")
                     if now >= stopped_at + PATIENCE_S:
-                        raise RaftmftError(f"{obstacle}. {name} is leaving and still a member; to cancel the removal, "
-                                           f"run raftmft member undrain {name}")
+                        raise RaftmftError(
+                            f"{obstacle}. {name} is leaving and still a member; to cancel the removal, "
+                            f"run raftmft member undrain {name}"
+                        )
                     if now >= begun + timeout_s:
                         raise RaftmftError(
                             f"after {timeout_s:g} s still waiting for {', '.join(waiting)}; {name} is leaving and "
                             f"still a member: repeat the command, cancel the removal (raftmft member undrain {name}), "
-                            "or use --force")
+                            "or use --force"
+                        )
                 time.sleep(POLL_S)
     except KeyboardInterrupt:
-        click.echo(f"\n{name} is still a member, and its content is still being copied to the others. To finish the "
-                   f"removal, run the same command again. To cancel it, run raftmft member undrain {name}.", err=True)
+        click.echo(
+            f"\n{name} is still a member, and its content is still being copied to the others. To finish the "
+            f"removal, run the same command again. To cancel it, run raftmft member undrain {name}.",
+            err=True,
+        )
         raise click.Abort from None
 
 
@@ -66,8 +72,10 @@ def why_still_needed(client: Client, path: str, timeout_s: float) -> str:
     deadline = time.monotonic() + min(timeout_s, PATIENCE_S)
     is_settling = True
     while (needed := client.get(f"{path}/stopping")["needed"]) and is_settling and time.monotonic() < deadline:
-        is_settling = any(one["state"] == "alive" and (one.get("has_share") is False or one.get("health") == "behind")
-                          for one in client.get("/api/v1/status")["members"])
+        is_settling = any(
+            one["state"] == "alive" and (one.get("has_share") is False or one.get("health") == "behind")
+            for one in client.get("/api/v1/status")["members"]
+        )
         time.sleep(POLL_S)
     return str(needed)
 
@@ -103,13 +111,17 @@ def what_stops(name: str, state: str, lacking: Sequence[Mapping[str, Any]]) -> s
     """
     if dead := [one["name"] for one in lacking if one["state"] == "dead"]:
         who = " and ".join(dead)
-        return (f"{who} {'is' if len(dead) == 1 else 'are'} dead, and {name} can leave only when every other member "
-                f"stores its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force), "
-                f"or use --force for {name}, which loses content that is otherwise stored only on {who}")
+        return (
+            f"{who} {'is' if len(dead) == 1 else 'are'} dead, and {name} can leave only when every other member "
+            f"stores its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force), "
+            f"or use --force for {name}, which loses content that is otherwise stored only on {who}"
+        )
     if all(one["state"] == "stuck" for one in lacking):
         chunks = max(one["chunks"] or 1 for one in lacking)  # several may lack the same ones
-        lost = (f"{'at least ' if len(lacking) > 1 else ''}{counted(chunks, 'chunk')} {'is' if chunks == 1 else 'are'} "
-                "on no reachable member")
+        lost = (
+            f"{'at least ' if len(lacking) > 1 else ''}{counted(chunks, 'chunk')} {'is' if chunks == 1 else 'are'} "
+            "on no reachable member"
+        )
         if state == "alive":
             return f"{lost} (raftmft file list --damaged lists the files): use --force, which loses nothing more"
         return f"{lost}, and {name} is {state}: start it again, or use --force, which loses content stored only on it"

@@ -38,8 +38,10 @@ def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
         _show(value["days"], members)
     silent = [row["name"] for row in members if row["now"] is None]
     if now and silent:
-        raise RaftmftError(f"{', '.join(silent)} was not checked: it may be down, or run a version without scrubbing; "
-                           "see raftmft status")
+        raise RaftmftError(
+            f"{', '.join(silent)} was not checked: it may be down, or run a version without scrubbing; "
+            "see raftmft status"
+        )
     return FAILED if any(row["missing"] for row in members) else 0
 
 
@@ -51,8 +53,11 @@ def _run_now(client: Client, member: str | None) -> dict[str, Any]:
     with progress("reading") as shown:
         while True:
             value = client.get("/api/v1/scrub")
-            left = [row for row in value["members"] if row["name"] in began
-                    and (row["last"] is None or row["last"]["began"] < began[row["name"]])]
+            left = [
+                row
+                for row in value["members"]
+                if row["name"] in began and (row["last"] is None or row["last"]["began"] < began[row["name"]])
+            ]
             for row in left:
                 if row["now"] is not None:
                     heard[row["name"]] = time.monotonic()
@@ -68,16 +73,30 @@ def _part(row: dict[str, Any]) -> str:
 
 
 def _show(days: int, members: list[dict[str, Any]]) -> None:
-    click.echo(f"each copy is checked once every {counted(days, 'day')}" if days else
-               "copies are checked only on request: run raftmft scrub --now, or raftmft config set scrub.days 14")
+    click.echo(
+        f"each copy is checked once every {counted(days, 'day')}"
+        if days
+        else "copies are checked only on request: run raftmft scrub --now, or raftmft config set scrub.days 14"
+    )
     rows = []
     for row in members:
         last, now = row["last"], row["now"]
         found = {key: sum(one[key] for one in (last, now) if one) for key in ("bad", "repaired")}
-        rows.append((row["name"], row["state"], _part(row) if now else "", last["ended"][:16] if last else "never",
-                     found["bad"], found["repaired"], row["missing"]))
+        rows.append(
+            (
+                row["name"],
+                row["state"],
+                _part(row) if now else "",
+                last["ended"][:16] if last else "never",
+                found["bad"],
+                found["repaired"],
+                row["missing"],
+            )
+        )
     print_table(("name", "state", "this round", "last ended", "bad", "repaired", "missing"), rows)
     for row in members:
         if (raft_log := row.get("log")) and raft_log["bad"]:
-            click.echo(f"{row['name']}: {counted(raft_log['bad'], 'damaged file')} of the Raft log since the node "
-                       f"started, {raft_log['repaired']} repaired; check its disk")
+            click.echo(
+                f"{row['name']}: {counted(raft_log['bad'], 'damaged file')} of the Raft log since the node "
+                f"started, {raft_log['repaired']} repaired; check its disk"
+            )

@@ -26,12 +26,18 @@ READY_LIMIT_S = 120.0
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
-@click.option("--wait", type=click.Choice(["ready", "restored"]),
-              help="First wait until this node serves clients and has all its content, except what is being restored "
-                   "from a backup. 'restored' waits for that too. Configuration warnings then do not affect the exit "
-                   "code.")
-@click.option("--timeout", type=click.FloatRange(min=0),
-              help="How long --wait may take, in seconds.  [default: 120, and no limit for restoring content]")
+@click.option(
+    "--wait",
+    type=click.Choice(["ready", "restored"]),
+    help="First wait until this node serves clients and has all its content, except what is being restored "
+    "from a backup. 'restored' waits for that too. Configuration warnings then do not affect the exit "
+    "code.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    help="How long --wait may take, in seconds.  [default: 120, and no limit for restoring content]",
+)
 @click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
 def status(client: Client, output: str, wait: str | None, timeout: float | None, watch: bool) -> int:
     """Show the cluster's health and failure tolerance.
@@ -102,8 +108,10 @@ def _level(document: dict[str, Any]) -> str:
     if newest <= level:
         return f"feature level {level}"
     behind = [name for name, knows in known.items() if knows < newest]
-    return (f"feature level {level}, and {newest} once {', '.join(behind)} {'runs' if len(behind) == 1 else 'run'} a "
-            "version that knows it")
+    return (
+        f"feature level {level}, and {newest} once {', '.join(behind)} {'runs' if len(behind) == 1 else 'run'} a "
+        "version that knows it"
+    )
 
 
 def _serving(members: list[dict[str, Any]]) -> list[str]:
@@ -120,8 +128,10 @@ def _serving(members: list[dict[str, Any]]) -> list[str]:
 
 def _space(document: dict[str, Any]) -> str:
     """Returns a line with the stored size, the free space, and what remains to be copied."""
-    line = (f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
-            f"space for {size_text(document['room_bytes'])} of files")
+    line = (
+        f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
+        f"space for {size_text(document['room_bytes'])} of files"
+    )
     if document.get("partial_bytes"):
         line += f"; {size_text(document['partial_bytes'])} in partial uploads"
     if document.get("as2_evidence_bytes"):
@@ -157,23 +167,57 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *([f"PAUSED: {document['paused']['text']}"] if document.get("paused") else []),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
-        f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
+        f"{_missing(document)}; {_level(document)}",
+        *filter(None, [document.get("under_replicated_note")]),
         *([f"failure tolerance is reduced: {note}"] if (note := document.get("can_lose_note")) else []),
-        *_voting(document), *_serving(members), *_scores(members), *_distances(members),
+        *_voting(document),
+        *_serving(members),
+        *_scores(members),
+        *_distances(members),
         *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
-        *map(_gateway, document.get("gateways", [])), *restore_lines(document), *backup_lines(document)]
-    roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
-        (m["name"], m["mode"], *_if_current(m, m["role"]), condition(m),
-         *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
-         m["version"]) for m in members], width)
-    disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
-        (m["name"], _disk(m) if _is_current(m) else "unknown", *_if_current(
-            m, *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
-            m["missing_chunks"]))
-        for m in members if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)], width)  # 0.1.0 has none
-    return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else []),
-            *_attention(document, width)]
+        *map(_gateway, document.get("gateways", [])),
+        *restore_lines(document),
+        *backup_lines(document),
+    ]
+    roles = table_lines(
+        ("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"),
+        [
+            (
+                m["name"],
+                m["mode"],
+                *_if_current(m, m["role"]),
+                condition(m),
+                *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
+                m["version"],
+            )
+            for m in members
+        ],
+        width,
+    )
+    disks = table_lines(
+        ("name", "disk", "size", "room", "live", "reclaimable", "to copy"),
+        [
+            (
+                m["name"],
+                _disk(m) if _is_current(m) else "unknown",
+                *_if_current(
+                    m,
+                    *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
+                    m["missing_chunks"],
+                ),
+            )
+            for m in members
+            if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)
+        ],
+        width,
+    )  # 0.1.0 has none
+    return [
+        *(line for text in prose for line in wrapped(text, width)),
+        *roles,
+        *(["", *disks] if disks[1:] else []),
+        *_attention(document, width),
+    ]
 
 
 def _voting(document: dict[str, Any]) -> list[str]:
@@ -181,16 +225,24 @@ def _voting(document: dict[str, Any]) -> list[str]:
     voting = document.get("voting")
     if not voting or not voting["non_voters"]:
         return []
-    return [f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
-            f"{', '.join(voting['non_voters'])} (raft.max_voters)"]
+    return [
+        f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
+        f"{', '.join(voting['non_voters'])} (raft.max_voters)"
+    ]
 
 
 def _gateway(gateway: dict[str, Any]) -> str:
     parts = [gateway["state"]]
     if gateway["members"]:
         parts.append(f"{counted(gateway['connections'], 'client connection')} to {', '.join(gateway['members'])}")
-    return one_line("; ".join([f"gateway {gateway['name']} ({gateway['address']}): {', '.join(parts)}",
-                               *filter(None, [gateway["detail"]])]))
+    return one_line(
+        "; ".join(
+            [
+                f"gateway {gateway['name']} ({gateway['address']}): {', '.join(parts)}",
+                *filter(None, [gateway["detail"]]),
+            ]
+        )
+    )
 
 
 def _scores(members: list[dict[str, Any]]) -> list[str]:
@@ -200,11 +252,19 @@ def _scores(members: list[dict[str, Any]]) -> list[str]:
 
 def _distances(members: list[dict[str, Any]]) -> list[str]:
     """Returns a line with the round trips, and one for each distant member. Earlier versions report neither."""
-    times = [f"{m['name']} {1000 * m['majority_round_trip_s']:.1f} ms" for m in members
-             if m.get("majority_round_trip_s") is not None]
-    return [*([f"round trips to a majority: {', '.join(times)}"] if len(times) > 1 else []),
-            *(f"{m['name']} is distant, so other members are preferred: {m['distance_reason']}"
-              for m in members if m.get("is_distant"))]
+    times = [
+        f"{m['name']} {1000 * m['majority_round_trip_s']:.1f} ms"
+        for m in members
+        if m.get("majority_round_trip_s") is not None
+    ]
+    return [
+        *([f"round trips to a majority: {', '.join(times)}"] if len(times) > 1 else []),
+        *(
+            f"{m['name']} is distant, so other members are preferred: {m['distance_reason']}"
+            for m in members
+            if m.get("is_distant")
+        ),
+    ]
 
 
 def _disk(member: dict[str, Any]) -> str:
@@ -222,8 +282,7 @@ def _if_current(member: dict[str, Any], *cells: object) -> tuple[object, ...]:
 
 
 def _attention(document: dict[str, Any], width: int | None) -> list[str]:
-    """Returns the section about what needs attention, or no lines. Commands are never wrapped, so they can be copied.
-    """
+    """Returns the section about what needs attention, or no lines. Commands are never wrapped, so they can be copied."""
     if not (entries := document.get("attention")):
         return []
     is_stale = document["verdict"] == "no-quorum"

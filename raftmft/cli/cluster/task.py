@@ -46,10 +46,19 @@ def list_tasks(client: Client, output: str, member: str | None) -> int:
     if output == "json":
         print_json(value)
     else:
-        print_table(("task", "state", "last run", "failures", "last error"), [
-            (name, _state(reports), _ago(max(one["last_run"] or "" for one in reports.values())),
-             sum(one["failures"] for one in reports.values()), _last_error(reports))
-            for name, reports in sorted(tasks.items())])
+        print_table(
+            ("task", "state", "last run", "failures", "last error"),
+            [
+                (
+                    name,
+                    _state(reports),
+                    _ago(max(one["last_run"] or "" for one in reports.values())),
+                    sum(one["failures"] for one in reports.values()),
+                    _last_error(reports),
+                )
+                for name, reports in sorted(tasks.items())
+            ],
+        )
         for row in value["members"]:
             if row["problem"]:
                 click.echo(f"{row['name']}: {row['problem']}")
@@ -64,8 +73,9 @@ def _state(reports: Reports) -> str:
 
 
 def _last_error(reports: Reports) -> str:
-    name, latest = max(reports.items(), key=lambda item: (item[1]["state"] == FAILING,
-                                                          item[1]["last_error_time"] or ""))
+    name, latest = max(
+        reports.items(), key=lambda item: (item[1]["state"] == FAILING, item[1]["last_error_time"] or "")
+    )
     return f"{_ago(latest['last_error_time'])} on {name}: {latest['last_error']}" if latest["last_error"] else ""
 
 

@@ -53,11 +53,13 @@ class _UnixConnection(http.client.HTTPConnection):
 class Client:
     """Calls the admin API. Raises NodeUnreachable, NoQuorum, OutcomeUnknown, or RaftmftError with the node's text."""
 
-    def __init__(self, data_dir: str | None, admin: str | None, token_file: str | None = None,
-                 ca_file: str | None = None) -> None:
+    def __init__(
+        self, data_dir: str | None, admin: str | None, token_file: str | None = None, ca_file: str | None = None
+    ) -> None:
         if data_dir is None and admin is None:
-            raise click.UsageError("no node specified; give --data-dir or --admin, or set RAFTMFT_DATA_DIR or "
-                                   "RAFTMFT_ADMIN.")
+            raise click.UsageError(
+                "no node specified; give --data-dir or --admin, or set RAFTMFT_DATA_DIR or RAFTMFT_ADMIN."
+            )
         self.data_dir = Path(data_dir).absolute() if data_dir else None
         self._socket = self.data_dir / "admin.sock" if self.data_dir else None
         self._admin, self._headers = admin, {"content-type": "application/json"}
@@ -71,8 +73,15 @@ class Client:
         given = {key: value for key, value in query.items() if value is not None}
         return self.call("GET", path + (f"?{urlencode(given)}" if given else ""), timeout_s=timeout_s)
 
-    def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S,
-             content: tuple[int, Iterable[bytes]] | None = None) -> Any:
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: dict[str, Any] | None = None,
+        *,
+        timeout_s: float = TIMEOUT_S,
+        content: tuple[int, Iterable[bytes]] | None = None,
+    ) -> Any:
         """Sends one request, and returns the decoded response. `content` is the size and pieces of a binary body."""
         connection, is_sent = self._connect(timeout_s), False
         try:
@@ -82,8 +91,12 @@ class Client:
                 connection.request(method, path, json.dumps(body) if body is not None else None, self._headers)
             else:
                 with suppress(BrokenPipeError, ConnectionResetError):  # the node may have answered with an error
-                    connection.request(method, path, content[1], self._headers | {
-                        "content-type": "application/octet-stream", "content-length": str(content[0])})
+                    connection.request(
+                        method,
+                        path,
+                        content[1],
+                        self._headers | {"content-type": "application/octet-stream", "content-length": str(content[0])},
+                    )
             response = connection.getresponse()
             data = response.read()
         except (OSError, http.client.HTTPException) as error:
@@ -97,8 +110,9 @@ class Client:
         try:
             return json.loads(data)
         except ValueError:
-            raise RaftmftError(f"the server at {self.where} is not a raftmft node; give a node's admin "
-                               "address") from None
+            raise RaftmftError(
+                f"the server at {self.where} is not a raftmft node; give a node's admin address"
+            ) from None
 
     def download(self, path: str, timeout_s: float) -> Iterator[bytes]:
         """Yields the pieces of a streamed response."""
@@ -127,8 +141,10 @@ class Client:
         if isinstance(error, ssl.SSLCertVerificationError):
             hint = "give its CA with --admin-ca FILE (a copy of keys/ca.crt), and use a host name from its certificate"
         if may_have_happened:
-            return OutcomeUnknown(f"the node at {self.where} did not respond ({_reason(error)}), outcome unknown: "
-                                  f"check whether the change was applied before you try again; {hint}")
+            return OutcomeUnknown(
+                f"the node at {self.where} did not respond ({_reason(error)}), outcome unknown: "
+                f"check whether the change was applied before you try again; {hint}"
+            )
         return NodeUnreachable(f"no node answers at {self.where} ({_reason(error)}); {hint}")
 
     @property
@@ -142,8 +158,7 @@ class Client:
         url = self._url
         assert url is not None and url.hostname is not None
         if url.scheme == "https":
-            return http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout_s,
-                                               context=_tls(self._ca_file))
+            return http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout_s, context=_tls(self._ca_file))
         return http.client.HTTPConnection(url.hostname, url.port, timeout=timeout_s)
 
 
@@ -222,15 +237,32 @@ class NodeCommand(click.Command):
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.params += [
-            click.Option(["--data-dir"], envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
-                         help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]"),
-            click.Option(["--admin"], envvar="RAFTMFT_ADMIN", metavar="URL",
-                         help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]"),
-            click.Option(["--admin-token-file"], envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
-                         help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]"),
-            click.Option(["--admin-ca"], envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
-                         help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. "
-                              "Without it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]")]
+            click.Option(
+                ["--data-dir"],
+                envvar="RAFTMFT_DATA_DIR",
+                type=click.Path(readable=False),
+                help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]",
+            ),
+            click.Option(
+                ["--admin"],
+                envvar="RAFTMFT_ADMIN",
+                metavar="URL",
+                help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]",
+            ),
+            click.Option(
+                ["--admin-token-file"],
+                envvar="RAFTMFT_ADMIN_TOKEN_FILE",
+                type=click.Path(),
+                help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]",
+            ),
+            click.Option(
+                ["--admin-ca"],
+                envvar="RAFTMFT_ADMIN_CA",
+                type=click.Path(),
+                help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. "
+                "Without it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]",
+            ),
+        ]
         output_option(self)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -244,8 +276,9 @@ class NodeCommand(click.Command):
         token_file, ca_file = ctx.params.pop("admin_token_file"), ctx.params.pop("admin_ca")
         # The command line takes precedence over the environment.
         if data_dir is not None and admin is not None:
-            typed = {name for name in ("data_dir", "admin")
-                     if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE}
+            typed = {
+                name for name in ("data_dir", "admin") if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE
+            }
             if len(typed) == 2:
                 raise click.UsageError("give --data-dir or --admin, not both")
             if "admin" in typed:

@@ -19,7 +19,7 @@ MEANINGS = {
     NO_QUORUM: "The cluster has no quorum.",
     UNREACHABLE: "The node cannot be reached.",
     REMOVED: "`raftmft node`: this member was removed, or this host is a clone. Restarting does not help, unless it "
-             "runs with `--auto`.",
+    "runs with `--auto`.",
     INTERRUPTED: "The command was interrupted by Ctrl-C, or a confirmation was declined.",
 }
 """Exit code -> its meaning, in Markdown."""

@@ -23,8 +23,21 @@ from raftmft.text.passive import DEFAULT_PORTS
 
 F = TypeVar("F", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
-_SETTINGS = ("name", "advertise", "zone", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port",
-             "ftp_passive_ports", "ftp_advertise", "peer_port", "gossip_port", "admin_port")
+_SETTINGS = (
+    "name",
+    "advertise",
+    "zone",
+    "listen",
+    "sftp_port",
+    "https_port",
+    "ftp_port",
+    "ftp_implicit_port",
+    "ftp_passive_ports",
+    "ftp_advertise",
+    "peer_port",
+    "gossip_port",
+    "admin_port",
+)
 
 
 def host_options(command: F) -> F:
@@ -34,33 +47,73 @@ def host_options(command: F) -> F:
     In a container without --advertise, a command that has this option gets them from the environment instead.
     """
 
-    @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-                  help="The data directory for this member. It must be empty or not exist yet.  [env: "
-                       "RAFTMFT_DATA_DIR]")
+    @click.option(
+        "--data-dir",
+        envvar="RAFTMFT_DATA_DIR",
+        required=True,
+        type=click.Path(readable=False),
+        help="The data directory for this member. It must be empty or not exist yet.  [env: RAFTMFT_DATA_DIR]",
+    )
     @click.option("--name", help="The member's name.  [default: the advertised host]")
-    @click.option("--advertise", metavar="HOST",
-                  help="The IP address or DNS name at which other members reach this host.  [required]")
-    @click.option("--zone", default="",
-                  help="The rack or site of this host. Copies are placed in different zones where possible.")
+    @click.option(
+        "--advertise",
+        metavar="HOST",
+        help="The IP address or DNS name at which other members reach this host.  [required]",
+    )
+    @click.option(
+        "--zone", default="", help="The rack or site of this host. Copies are placed in different zones where possible."
+    )
     @click.option("--listen", metavar="ADDR", help="The address to listen on.  [default: all addresses, 0.0.0.0 or ::]")
     @click.option("--sftp-port", type=PORT, default=2222, show_default=True, help="TCP port for SFTP clients.")
-    @click.option("--https-port", type=click.IntRange(0, 65535), default=0,
-                  help="TCP port for the web client, links and the file API.  [default: off]")
-    @click.option("--ftp-port", type=click.IntRange(0, 65535), default=0,
-                  help="TCP port for FTPS with explicit TLS, usually 21.  [default: off]")
-    @click.option("--ftp-implicit-port", type=click.IntRange(0, 65535), default=0,
-                  help="TCP port for FTPS with implicit TLS, usually 990.  [default: off]")
-    @click.option("--ftp-passive-ports", metavar="LOW-HIGH", default=DEFAULT_PORTS, show_default=True,
-                  help="TCP ports for FTP's data connections.")
-    @click.option("--ftp-advertise", metavar="[NETWORK=]HOST", multiple=True,
-                  help="The IPv4 address or DNS name for FTP's data connections, such as that of a NAT gateway. Repeat "
-                       "it for different client networks.  [default: the address that the client has dialed]")
-    @click.option("--peer-port", type=PORT, default=7400, show_default=True,
-                  help="TCP port for traffic between members.")
-    @click.option("--gossip-port", type=PORT, default=7400, show_default=True,
-                  help="UDP port for failure detection between members.")
-    @click.option("--admin-port", type=PORT, default=7480, show_default=True,
-                  help="TCP port for the admin API and control panel, bound to loopback.")
+    @click.option(
+        "--https-port",
+        type=click.IntRange(0, 65535),
+        default=0,
+        help="TCP port for the web client, links and the file API.  [default: off]",
+    )
+    @click.option(
+        "--ftp-port",
+        type=click.IntRange(0, 65535),
+        default=0,
+        help="TCP port for FTPS with explicit TLS, usually 21.  [default: off]",
+    )
+    @click.option(
+        "--ftp-implicit-port",
+        type=click.IntRange(0, 65535),
+        default=0,
+        help="TCP port for FTPS with implicit TLS, usually 990.  [default: off]",
+    )
+    @click.option(
+        "--ftp-passive-ports",
+        metavar="LOW-HIGH",
+        default=DEFAULT_PORTS,
+        show_default=True,
+        help="TCP ports for FTP's data connections.",
+    )
+    @click.option(
+        "--ftp-advertise",
+        metavar="[NETWORK=]HOST",
+        multiple=True,
+        help="The IPv4 address or DNS name for FTP's data connections, such as that of a NAT gateway. Repeat "
+        "it for different client networks.  [default: the address that the client has dialed]",
+    )
+    @click.option(
+        "--peer-port", type=PORT, default=7400, show_default=True, help="TCP port for traffic between members."
+    )
+    @click.option(
+        "--gossip-port",
+        type=PORT,
+        default=7400,
+        show_default=True,
+        help="UDP port for failure detection between members.",
+    )
+    @click.option(
+        "--admin-port",
+        type=PORT,
+        default=7480,
+        show_default=True,
+        help="TCP port for the admin API and control panel, bound to loopback.",
+    )
     @functools.wraps(command)
     def wrapped(data_dir: str, **rest: Any) -> Any:
         options = {name: rest.pop(name) for name in _SETTINGS}
@@ -105,22 +158,42 @@ def _updated(stored: Settings, options: dict[str, Any]) -> Settings:
     return host_settings(**asdict(stored) | given) if given else stored
 
 
-def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_port: int, peer_port: int,
-                  gossip_port: int, admin_port: int, **others: Any) -> Settings:
+def host_settings(
+    name: str | None,
+    advertise: str,
+    listen: str | None,
+    *,
+    sftp_port: int,
+    peer_port: int,
+    gossip_port: int,
+    admin_port: int,
+    **others: Any,
+) -> Settings:
     """Returns the settings for these options. `others` are further fields of Settings. Raises ConfigError."""
     host = host_of(advertise)
     name = name if name is not None else "ip6-" + host.replace(":", "-") if is_ipv6(host) else host
     if user_name_problem(name):
         raise ConfigError(f"--name {clipped(name, 64)!r} is not valid: give {NAME_RULE}")
     others.setdefault("admin_listen", families.loopback())
-    settings = Settings(name, host, without_brackets(listen or "") or _default_listen(host), sftp_port, peer_port,
-                        gossip_port, admin_port=admin_port, **others)
+    settings = Settings(
+        name,
+        host,
+        without_brackets(listen or "") or _default_listen(host),
+        sftp_port,
+        peer_port,
+        gossip_port,
+        admin_port=admin_port,
+        **others,
+    )
     return parse(render(settings), "these options")
 
 
 def _default_listen(advertise: str) -> str:
     listen = families.default_listen(advertise, resolves=True)
     if listen == families.ANY_IPV6 and families.own_versions() == {4, 6}:
-        click.echo(f"Note: {advertise} needs IPv6, so the node will listen on both IPv6 and IPv4; check that the "
-                   "firewall covers both", err=True)
+        click.echo(
+            f"Note: {advertise} needs IPv6, so the node will listen on both IPv6 and IPv4; check that the "
+            "firewall covers both",
+            err=True,
+        )
     return listen

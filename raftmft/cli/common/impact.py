@@ -115,7 +115,8 @@ class PreviewedCommand(NodeCommand):
         super().__init__(*args, **settings)
         self.params += [
             click.Option(["--dry-run"], is_flag=True, help="Show what would be lost, without changing anything."),
-            click.Option(["--yes"], is_flag=True, help="Do not ask for confirmation.")]
+            click.Option(["--yes"], is_flag=True, help="Do not ask for confirmation."),
+        ]
 
     def prepare(self, ctx: click.Context) -> None:
         """Also replaces --dry-run and --yes by the preview."""

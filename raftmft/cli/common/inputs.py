@@ -135,6 +135,7 @@ NETWORK = Networks(network_text)
 
 def combined(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Returns one decorator that adds all of these options to a command, in this order."""
+
     def decorate(command: Any) -> Any:
         for option in reversed(options):
             command = option(command)
@@ -245,6 +246,9 @@ def as_text(path: str) -> str:
 
 
 any_holder_option = click.option(
-    "--any-holder", is_flag=True, callback=lambda _context, _option, is_set: "true" if is_set else None,
-    help="Match --user as it was recorded, whichever account had that name, instead of following today's account.")
+    "--any-holder",
+    is_flag=True,
+    callback=lambda _context, _option, is_set: "true" if is_set else None,
+    help="Match --user as it was recorded, whichever account had that name, instead of following today's account.",
+)
 """Its value is that of the query parameter, which is omitted unless it is set, because older nodes refuse it."""

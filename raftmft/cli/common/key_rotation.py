@@ -18,8 +18,11 @@ POLL_S, ASK_LIMIT_S, WAIT_LIMIT_S = 0.05, 2.0, 10.0
 
 def warn_of_rotation(cause: str) -> None:
     """Prints to standard error that `cause`, such as "Removing a member", outdates key exports."""
-    click.echo(f"{cause} rotates the cluster key, so earlier key exports cannot restore later backups. If you keep a "
-               "key export, create a new one with raftmft key export.", err=True)
+    click.echo(
+        f"{cause} rotates the cluster key, so earlier key exports cannot restore later backups. If you keep a "
+        "key export, create a new one with raftmft key export.",
+        err=True,
+    )
 
 
 def may_have_export(client: Client) -> bool:

@@ -21,8 +21,14 @@ from raftmft.text.display import one_line
 
 def output_option(command: Any) -> Any:
     """Adds -o to a command, which gets `output`."""
-    return click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True,
-                        help="The output format.")(command)
+    return click.option(
+        "-o",
+        "--output",
+        type=click.Choice(["table", "json"]),
+        default="table",
+        show_default=True,
+        help="The output format.",
+    )(command)
 
 
 def how_to_run(data_dir: Path) -> str:
@@ -67,8 +73,11 @@ def warn_of_unused(why: str, *names: str) -> None:
     It is not an error, because scripts that give them must keep working.
     """
     context = click.get_current_context()
-    print_warnings(f"{one.opts[0]} has no effect {why}" for one in context.command.params if one.name in names
-                   and context.get_parameter_source(one.name) == click.core.ParameterSource.COMMANDLINE)
+    print_warnings(
+        f"{one.opts[0]} has no effect {why}"
+        for one in context.command.params
+        if one.name in names and context.get_parameter_source(one.name) == click.core.ParameterSource.COMMANDLINE
+    )
 
 
 def second(time: str | None) -> str:
@@ -87,8 +96,9 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
     click.echo("\n".join([click.style(head, bold=True), *lines]))
 
 
-def print_list(output: str, items: Sequence[Any], columns: Sequence[str],
-               row: Callable[[Any], Sequence[Any]] | None = None) -> None:
+def print_list(
+    output: str, items: Sequence[Any], columns: Sequence[str], row: Callable[[Any], Sequence[Any]] | None = None
+) -> None:
     """Prints `items` for `-o json`, and otherwise a table with the `row` of each, or with the keys `columns`."""
     if output == "json":
         print_json(items)

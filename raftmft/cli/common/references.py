@@ -60,8 +60,12 @@ def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
     """The node reports a malformed part, and a reference in a field that takes none."""
     for section in document.values():
         yield from _in_fields(section)
-    for actions in (rule.get(key) for rule in _entries(document, "rules") if isinstance(rule, dict)
-                    for key in ("actions", "on_failure")):
+    for actions in (
+        rule.get(key)
+        for rule in _entries(document, "rules")
+        if isinstance(rule, dict)
+        for key in ("actions", "on_failure")
+    ):
         for line in actions if isinstance(actions, list) else [actions]:
             for option, _, value in (word.partition("=") for word in _words(line)):
                 if not is_escaped(value) and (reference := in_option(value)) is not None:

@@ -57,8 +57,9 @@ class CommandGroup(click.Group):
 
     group_class = type
 
-    def resolve_command(self, ctx: click.Context,
-                        args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
         """Raises a usage error for an unknown command. Options and shell completion are left to click."""
         typed = args[0]
         if not ctx.resilient_parsing and not typed.startswith("-") and typed not in self.list_commands(ctx):

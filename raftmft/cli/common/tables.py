@@ -35,8 +35,12 @@ def table_lines(columns: Sequence[str], rows: Sequence[Sequence[Any]], width: in
     for row in cells:
         lines.append(GAP.join(padded(row[at], at) for at in beside).rstrip())
         if width is not None and row is not cells[0]:
-            below = [line for at, text in enumerate(row) if text and at not in beside
-                     for line in wrapped(f"{columns[at]}: {text}", width - len(INDENT))]
+            below = [
+                line
+                for at, text in enumerate(row)
+                if text and at not in beside
+                for line in wrapped(f"{columns[at]}: {text}", width - len(INDENT))
+            ]
             lines += [INDENT + line for line in _filled(below, GAP, width - len(INDENT))]
     return lines
 

@@ -24,8 +24,11 @@ ROUTE = "/api/v1/connections"
 TEST_LIMIT_S = 100.0
 
 
-@click.group(cls=NodeGroup, epilog="Example: raftmft connection add bank sftp://acme@sftp.example.com/outbox "
-                                      "--key-file bank.key --host-key bank.pub")
+@click.group(
+    cls=NodeGroup,
+    epilog="Example: raftmft connection add bank sftp://acme@sftp.example.com/outbox "
+    "--key-file bank.key --host-key bank.pub",
+)
 def connection() -> None:
     """Manage connections to partners' servers.
 
@@ -35,8 +38,10 @@ def connection() -> None:
     """
 
 
-@connection.command(epilog="Example: raftmft connection add bank ftps://acme@ftp.example.com/outbox --password-file "
-                           "bank.password --ca-file bank-ca.pem")
+@connection.command(
+    epilog="Example: raftmft connection add bank ftps://acme@ftp.example.com/outbox --password-file "
+    "bank.password --ca-file bank-ca.pem"
+)
 @click.argument("name")
 @click.argument("url")
 @connection_options
@@ -91,9 +96,19 @@ def list_connections(client: Client, output: str) -> None:
     """List the connections, what uses them, and their latest use."""
     found = client.get(ROUTE)["connections"]
     exit_if_json(output, found)
-    print_table(("name", "url", "used by", "last use", "result"), [
-        (one["name"], one["url"], _used_by(one), _time(one["last_use"]),
-         "paused" if one.get("paused") else _result(one["last_use"])) for one in found])
+    print_table(
+        ("name", "url", "used by", "last use", "result"),
+        [
+            (
+                one["name"],
+                one["url"],
+                _used_by(one),
+                _time(one["last_use"]),
+                "paused" if one.get("paused") else _result(one["last_use"]),
+            )
+            for one in found
+        ],
+    )
     print_problems("connection", "cannot be used", *found)
 
 
@@ -107,29 +122,45 @@ def show(client: Client, output: str, name: str) -> None:
     one = client.get(_route(name))
     exit_if_json(output, one)
     use, down = one["last_use"], one.get("down")
-    print_terms({
-        "name": one["name"], "url": one["url"], "protocol": one["protocol"],
-        "server": one["host"] and address_text(one["host"], one["port"]), "region": one["s3_region"],
-        "file_mode": one.get("file_mode"), **_as2_terms(Terms.of(one)),
-        "addressing": one["s3_addressing"], "trusts": "; ".join(one["trusts"]), "accepts_ssh-rsa": one["ssh_rsa"],
-        "encryption": one.get("s3_sse"), "kms_key": one.get("s3_sse_kms_key_id"),
-        "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
-        "client_certificate": one["client_certificate"] and counted(one["client_certificate"].count("-----BEGIN"),
-                                                                    "certificate"),
-        "credential_process": one.get("s3_credential_process"),
-        "secrets": ", ".join(one["secrets"]).replace("_", " "), "note": one["note"],
-        "used_by": _used_by(one) or "nothing", "parallel": one.get("parallel") or None,
-        "paused": _pause_text(one), "waiting_events": one.get("waiting") or None,
-        "down": down and f"since {second(down['since'])}; next probe at {second(down['next_probe'])}",
-        "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
-        "last_error": use and use["error"]})
+    print_terms(
+        {
+            "name": one["name"],
+            "url": one["url"],
+            "protocol": one["protocol"],
+            "server": one["host"] and address_text(one["host"], one["port"]),
+            "region": one["s3_region"],
+            "file_mode": one.get("file_mode"),
+            **_as2_terms(Terms.of(one)),
+            "addressing": one["s3_addressing"],
+            "trusts": "; ".join(one["trusts"]),
+            "accepts_ssh-rsa": one["ssh_rsa"],
+            "encryption": one.get("s3_sse"),
+            "kms_key": one.get("s3_sse_kms_key_id"),
+            "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
+            "client_certificate": one["client_certificate"]
+            and counted(one["client_certificate"].count("-----BEGIN"), "certificate"),
+            "credential_process": one.get("s3_credential_process"),
+            "secrets": ", ".join(one["secrets"]).replace("_", " "),
+            "note": one["note"],
+            "used_by": _used_by(one) or "nothing",
+            "parallel": one.get("parallel") or None,
+            "paused": _pause_text(one),
+            "waiting_events": one.get("waiting") or None,
+            "down": down and f"since {second(down['since'])}; next probe at {second(down['next_probe'])}",
+            "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
+            "last_error": use and use["error"],
+        }
+    )
     print_problems("connection", "cannot be used", one)
 
 
 @connection.command(epilog="Example: raftmft connection test bank")
 @click.argument("name")
-@click.option("--send-test-file", is_flag=True,
-              help="AS2: deliver the file raftmft-test.txt. The partner processes it like any other, so ask first.")
+@click.option(
+    "--send-test-file",
+    is_flag=True,
+    help="AS2: deliver the file raftmft-test.txt. The partner processes it like any other, so ask first.",
+)
 def test(client: Client, output: str, name: str, send_test_file: bool) -> None:
     """Test a connection step by step.
 
@@ -141,8 +172,9 @@ def test(client: Client, output: str, name: str, send_test_file: bool) -> None:
     IDs and the partner's signing certificate are right. --send-test-file also checks our certificate and encryption.
     """
     with progress(f"testing {name}"):
-        report = client.call("POST", f"{_route(name)}/test", {"send_test_file": True} if send_test_file else None,
-                             timeout_s=TEST_LIMIT_S)
+        report = client.call(
+            "POST", f"{_route(name)}/test", {"send_test_file": True} if send_test_file else None, timeout_s=TEST_LIMIT_S
+        )
     _finish_test(output, report, report)
 
 
@@ -183,15 +215,18 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 def _confirmed_host_key(client: Client, body: dict[str, Any]) -> str:
     """Returns the fingerprint that the server presents, if a person confirms it. The server gets no secrets."""
-    server: dict[str, Any] = {field: body[field] for field in ("name", "url", "ssh_rsa", "legacy_algorithms")
-                              if field in body}
+    server: dict[str, Any] = {
+        field: body[field] for field in ("name", "url", "ssh_rsa", "legacy_algorithms") if field in body
+    }
     with progress("fetching the host key"):
         tried = client.call("POST", ROUTE, {**server, "dry_run": True}, timeout_s=TEST_LIMIT_S)
     fingerprint, address = tried["test"]["presented"], address_text(tried["host"], tried["port"])
     if not fingerprint:
         raise ConfigError(f"--host-key is missing, and the server's key could not be fetched: {tried['test']['error']}")
-    advice = (f"{address} presents the host key {fingerprint}. Compare it with the fingerprint that the server's "
-              "operator gave you (ssh-keygen -lf on the server's host key prints it).")
+    advice = (
+        f"{address} presents the host key {fingerprint}. Compare it with the fingerprint that the server's "
+        "operator gave you (ssh-keygen -lf on the server's host key prints it)."
+    )
     if not is_interactive():
         raise ConfigError(f"{advice} If they are equal, repeat the command with --host-key {fingerprint}")
     click.echo(advice, err=True)
@@ -216,8 +251,12 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
     if output == "json":
         print_json(value)
     elif report["ok"] or report["failed_step"]:
-        print_table(("step", "result", "detail"), [  # the error follows on a line of its own
-            (one["step"], one["result"], one["detail"] * (one["result"] != "failed")) for one in report["steps"]])
+        print_table(
+            ("step", "result", "detail"),
+            [  # the error follows on a line of its own
+                (one["step"], one["result"], one["detail"] * (one["result"] != "failed")) for one in report["steps"]
+            ],
+        )
     if output != "json" and (members := report.get("members")):
         click.echo()
         print_table(("member", "result", "detail"), [(one["member"], one["result"], one["detail"]) for one in members])
@@ -231,17 +270,28 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
     click.echo(one_line(f"raftmft: {where}{report['error']}"), err=True)
     if presented := report["presented"]:
         option = "--host-key" if presented.startswith("SHA256:") else "--fingerprint"
-        click.echo(one_line(f"If the server's operator confirms this fingerprint, give {option} {presented} to "
-                            "raftmft connection add or set, together with the secrets."), err=True)
+        click.echo(
+            one_line(
+                f"If the server's operator confirms this fingerprint, give {option} {presented} to "
+                "raftmft connection add or set, together with the secrets."
+            ),
+            err=True,
+        )
     raise click.exceptions.Exit(exit_codes.FAILED)
 
 
 def _as2_terms(terms: Terms) -> dict[str, Any]:
     mdn = f"{terms.mdn}, {'unsigned' if terms.unsigned_mdn else 'signed'}, within {terms.wait_s} s"
-    return {"partner": terms.partner, "content_type": terms.content_type,
+    return (
+        {
+            "partner": terms.partner,
+            "content_type": terms.content_type,
             "messages": terms.protection + ", RSA-OAEP" * terms.oaep + ", base64" * terms.base64,
             "mdn": NONE if terms.mdn == NONE else mdn + ", duplicates are trusted" * terms.trust_duplicates,
-            } if terms.partner else {}
+        }
+        if terms.partner
+        else {}
+    )
 
 
 def _pause_text(one: dict[str, Any]) -> str:

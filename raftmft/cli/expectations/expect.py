@@ -32,47 +32,96 @@ _ID = click.IntRange(min=1)
 
 
 _options = combined(
-    click.option("--names", "--pattern", metavar="PATTERNS",
-                 help="The file names, such as 'orders-*.csv'. {{date}}, {{yyyy}}, {{yy}}, {{mm}} and {{dd}} stand for "
-                      "the deadline's date.  [default: any name]"),
-    click.option("--folder", metavar="FOLDER",
-                 help="Where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or /USER/path; "
-                      "'none' for anywhere."),
+    click.option(
+        "--names",
+        "--pattern",
+        metavar="PATTERNS",
+        help="The file names, such as 'orders-*.csv'. {{date}}, {{yyyy}}, {{yy}}, {{mm}} and {{dd}} stand for "
+        "the deadline's date.  [default: any name]",
+    ),
+    click.option(
+        "--folder",
+        metavar="FOLDER",
+        help="Where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or /USER/path; "
+        "'none' for anywhere.",
+    ),
     selection_options,
     click.option("--user", metavar="NAME", help="The user who uploads the files; 'none' for anyone."),
     click.option("--by", metavar="HH:MM", help="The deadline as a time of day. Separate several with commas."),
     click.option("--days", metavar="DAYS", help="With --by: the days of the week, such as mon-fri.  [default: daily]"),
     click.option("--schedule", metavar="WHEN", help=f"Instead of --by: the deadlines as {FORMS}."),
     click.option("--zone", metavar="ZONE", help="The time zone, such as Europe/Berlin.  [default: UTC]"),
-    click.option("--holiday", "--holidays", "holidays", multiple=True, metavar="DAY",
-                 help="A day without deadlines, such as 2027-12-24, 12-25 (every year), 12-24..12-31, easter+1 or "
-                      "05-last-mon. Repeat it to give the whole list; 'none' for no holidays."),
-    click.option("--holiday-file", metavar="FILE",
-                 help="Read the holidays from an iCalendar file, or from a file with one on each line. Together with "
-                      "any --holiday, they replace the whole list."),
-    click.option("--holiday-include", multiple=True, metavar="TEXT",
-                 help="Take only the file's entries that contain this text, in any case. To search one field, begin "
-                      "with summary:, description:, category:, location: or kind:. Can be repeated."),
-    click.option("--holiday-exclude", multiple=True, metavar="TEXT",
-                 help="Leave out the file's entries that contain this text. Written like --holiday-include."),
-    click.option("--window", "window_s", type=Period(), metavar="DURATION",
-                 help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
-                      "all since the previous deadline.  [default: none]"),
-    click.option("--min-count", type=click.IntRange(1, MAX_COUNT), metavar="N",
-                 help="The number of files that must arrive for each deadline.  [default: 1]"),
+    click.option(
+        "--holiday",
+        "--holidays",
+        "holidays",
+        multiple=True,
+        metavar="DAY",
+        help="A day without deadlines, such as 2027-12-24, 12-25 (every year), 12-24..12-31, easter+1 or "
+        "05-last-mon. Repeat it to give the whole list; 'none' for no holidays.",
+    ),
+    click.option(
+        "--holiday-file",
+        metavar="FILE",
+        help="Read the holidays from an iCalendar file, or from a file with one on each line. Together with "
+        "any --holiday, they replace the whole list.",
+    ),
+    click.option(
+        "--holiday-include",
+        multiple=True,
+        metavar="TEXT",
+        help="Take only the file's entries that contain this text, in any case. To search one field, begin "
+        "with summary:, description:, category:, location: or kind:. Can be repeated.",
+    ),
+    click.option(
+        "--holiday-exclude",
+        multiple=True,
+        metavar="TEXT",
+        help="Leave out the file's entries that contain this text. Written like --holiday-include.",
+    ),
+    click.option(
+        "--window",
+        "window_s",
+        type=Period(),
+        metavar="DURATION",
+        help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
+        "all since the previous deadline.  [default: none]",
+    ),
+    click.option(
+        "--min-count",
+        type=click.IntRange(1, MAX_COUNT),
+        metavar="N",
+        help="The number of files that must arrive for each deadline.  [default: 1]",
+    ),
     click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Do not count smaller files."),
-    click.option("--date-offset", type=click.IntRange(-366, 366), metavar="DAYS",
-                 help="Days to add to the deadline's date in the names; -1 for the day before.  [default: 0]"),
-    click.option("--offset-days", metavar="DAYS",
-                 help="The days that --date-offset counts: calendar, business, or days of the week such as sun-thu. "
-                      "The last two skip holidays.  [default: calendar]"),
-    click.option("--collect-within", "collect_s", type=Period(), metavar="DURATION",
-                 help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
-                      "such as 4h."),
+    click.option(
+        "--date-offset",
+        type=click.IntRange(-366, 366),
+        metavar="DAYS",
+        help="Days to add to the deadline's date in the names; -1 for the day before.  [default: 0]",
+    ),
+    click.option(
+        "--offset-days",
+        metavar="DAYS",
+        help="The days that --date-offset counts: calendar, business, or days of the week such as sun-thu. "
+        "The last two skip holidays.  [default: calendar]",
+    ),
+    click.option(
+        "--collect-within",
+        "collect_s",
+        type=Period(),
+        metavar="DURATION",
+        help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
+        "such as 4h.",
+    ),
     click.option("--enabled/--disabled", default=None, help="Whether the expectation is checked."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
-    click.option("--dry-run", is_flag=True, default=None,
-                 help="Show the next deadline and all entries of the holiday file, without changing anything."),
+    click.option(
+        "--dry-run",
+        is_flag=True,
+        default=None,
+        help="Show the next deadline and all entries of the holiday file, without changing anything.",
+    ),
 )
 
 
@@ -85,8 +134,10 @@ def expect() -> None:
     """
 
 
-@expect.command(epilog="Example: raftmft expect add orders --folder inbox --names 'orders-{{date}}.csv' --by 06:00 "
-                       "--days mon-fri --zone Europe/Berlin")
+@expect.command(
+    epilog="Example: raftmft expect add orders --folder inbox --names 'orders-{{date}}.csv' --by 06:00 "
+    "--days mon-fri --zone Europe/Berlin"
+)
 @click.argument("name")
 @_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
@@ -98,8 +149,11 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
     _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), name, "added", fields["dry_run"])
 
 
-@expect.command("set", epilog="Example: raftmft expect set orders --holiday-file us.ics "
-                              "--holiday-include 'kind:Federal Holiday' --dry-run")
+@expect.command(
+    "set",
+    epilog="Example: raftmft expect set orders --holiday-file us.ics "
+    "--holiday-include 'kind:Federal Holiday' --dry-run",
+)
 @click.argument("name")
 @_options
 def set_expectation(client: Client, output: str, name: str, **fields: Any) -> None:
@@ -116,9 +170,13 @@ def list_expectations(client: Client, output: str, user: str | None) -> None:
     """List the expectations, their states and their next deadlines."""
     found = client.get(ROUTE, user=user)["expectations"]
     exit_if_json(output, found)
-    print_table(("name", "state", "progress", "next deadline", "open misses", "files"), [
-        (one["name"], one["state"], _progress(one), one["deadline_local"], one["open_misses"], _files(one))
-        for one in found])
+    print_table(
+        ("name", "state", "progress", "next deadline", "open misses", "files"),
+        [
+            (one["name"], one["state"], _progress(one), one["deadline_local"], one["open_misses"], _files(one))
+            for one in found
+        ],
+    )
     print_problems("expectation", "is broken", *found)
 
 
@@ -133,19 +191,32 @@ def show(client: Client, output: str, name: str) -> None:
     exit_if_json(output, one)
     holidays, more = sorted(one["holidays"], key=_is_past), len(one["holidays"]) - MAX_LISTED_HOLIDAYS
     business_days = ", ".join(one.get("business_days", ()))
-    print_terms({
-        "name": one["name"], "state": one["state"], "files": _files(one), "when": one["when"],
-        "holidays": ", ".join(holidays[:MAX_LISTED_HOLIDAYS]) + f" and {more} more" * (more > 0),
-        "window": one["window_s"] and duration_text(one["window_s"]), "minimum_size_bytes": one["min_bytes"],
-        "date_offset": one["date_offset"], "offset_days": business_days and f"{business_days}, except holidays",
-        "note": one["note"], "disabled": not one["enabled"],
-        "progress": _progress(one), "expected_next": one["expected_names"] != one["names"] and one["expected_names"],
-        "last_file": one["last_file"] and f"{one['last_file']} at {second(one['last_arrival'])}",
-        "misses": f"{one['open_misses']} open, {one['missed']} in total"})
+    print_terms(
+        {
+            "name": one["name"],
+            "state": one["state"],
+            "files": _files(one),
+            "when": one["when"],
+            "holidays": ", ".join(holidays[:MAX_LISTED_HOLIDAYS]) + f" and {more} more" * (more > 0),
+            "window": one["window_s"] and duration_text(one["window_s"]),
+            "minimum_size_bytes": one["min_bytes"],
+            "date_offset": one["date_offset"],
+            "offset_days": business_days and f"{business_days}, except holidays",
+            "note": one["note"],
+            "disabled": not one["enabled"],
+            "progress": _progress(one),
+            "expected_next": one["expected_names"] != one["names"] and one["expected_names"],
+            "last_file": one["last_file"] and f"{one['last_file']} at {second(one['last_arrival'])}",
+            "misses": f"{one['open_misses']} open, {one['missed']} in total",
+        }
+    )
     for file in one["current_files"]:
         when = f"to be collected by {second(file['time'])}" if one["collect_s"] else f"at {second(file['time'])}"
-        click.echo(one_line(f"{'waiting' if one['collect_s'] else 'arrived'}: {file['file']} "
-                            f"({size_text(file['size'])}) {when}"))
+        click.echo(
+            one_line(
+                f"{'waiting' if one['collect_s'] else 'arrived'}: {file['file']} ({size_text(file['size'])}) {when}"
+            )
+        )
     if one["next_deadlines"]:
         click.echo("\n  ".join(["next deadlines:", *(deadline["local"] for deadline in one["next_deadlines"])]))
     print_problems("expectation", "is broken", one)
@@ -168,21 +239,35 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 @click.option("--state", type=click.Choice(MISS_STATES), help="Only misses in this state.")
 @click.option("--open", "only_open", is_flag=True, help="The same as --state open.")
 @click.option("--user", metavar="NAME", help="Only misses that concern this user.")
-@click.option("--since", type=Moment(back=True), metavar="TIME",
-              help="Only deadlines from this time on, such as 2027-03-01, yesterday or 7d.")
+@click.option(
+    "--since",
+    type=Moment(back=True),
+    metavar="TIME",
+    help="Only deadlines from this time on, such as 2027-03-01, yesterday or 7d.",
+)
 @click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME", help="Only deadlines before this time.")
 @click.option("--before", type=_ID, metavar="ID", help="Only misses older than the one with this ID.")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
-              help="Maximum number of misses to list.")
+@click.option(
+    "--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="Maximum number of misses to list."
+)
 def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
     """List misses, newest first.
 
     With NAME, only those of that expectation. The last 500 misses of each expectation are kept.
     """
     value = client.get("/api/v1/misses", **query | ({"state": "open"} if only_open else {}))
-    print_list(output, value["misses"], ("id", "deadline", "expectation", "state", "what happened"), lambda one: (
-        one["id"], second(one["deadline"]), one["name"], one["state"],
-        "; ".join(filter(None, (one["text"], one["resolution"])))))
+    print_list(
+        output,
+        value["misses"],
+        ("id", "deadline", "expectation", "state", "what happened"),
+        lambda one: (
+            one["id"],
+            second(one["deadline"]),
+            one["name"],
+            one["state"],
+            "; ".join(filter(None, (one["text"], one["resolution"]))),
+        ),
+    )
     if value["more"]:
         click.echo(f"there are more: add --before {value['misses'][-1]['id']}", err=True)
 

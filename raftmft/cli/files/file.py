@@ -39,10 +39,12 @@ file.add_command(remove)
 
 @file.command(epilog="Example: raftmft file show /acme/reports/may.csv --limit 20")
 @click.argument("path")
-@click.option("--first", type=click.IntRange(min=0), default=0, show_default=True,
-              help="The number of the first chunk to show.")
-@click.option("--limit", type=click.IntRange(0, 1000), default=100, show_default=True,
-              help="Maximum number of chunks to show.")
+@click.option(
+    "--first", type=click.IntRange(min=0), default=0, show_default=True, help="The number of the first chunk to show."
+)
+@click.option(
+    "--limit", type=click.IntRange(0, 1000), default=100, show_default=True, help="Maximum number of chunks to show."
+)
 def show(client: Client, output: str, path: str, first: int, limit: int) -> None:
     """Show a file's health and the members that store its chunks.
 
@@ -59,14 +61,23 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
 
 @file.command("list", epilog="Example: raftmft file list /acme/reports")
 @click.argument("folder", required=False)
-@click.option("--damaged", is_flag=True,
-              help="List all content that is known to lack copies. The exit code is 1 if there is any.")
+@click.option(
+    "--damaged", is_flag=True, help="List all content that is known to lack copies. The exit code is 1 if there is any."
+)
 @click.option("--uploading", is_flag=True, help="List the uploads that are in progress, for all users.")
 @click.option("--partials", is_flag=True, help="List only the partial uploads in and below FOLDER.")
-@click.option("--blocked-symlinks", is_flag=True,
-              help="List the symbolic links that are not followed, in all homes and folders.")
-def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool,
-               blocked_symlinks: bool) -> int:
+@click.option(
+    "--blocked-symlinks", is_flag=True, help="List the symbolic links that are not followed, in all homes and folders."
+)
+def list_files(
+    client: Client,
+    output: str,
+    folder: str | None,
+    damaged: bool,
+    uploading: bool,
+    partials: bool,
+    blocked_symlinks: bool,
+) -> int:
     """List files, uploads in progress or damaged content.
 
     Give one of FOLDER, --uploading, --damaged and --blocked-symlinks. FOLDER is a directory, written as /USER/path or
@@ -78,8 +89,9 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
     if partials and not folder:
         raise click.UsageError("--partials needs a folder, like /acme or /:inbox.")
     if bool(folder) + damaged + uploading + blocked_symlinks != 1:
-        raise click.UsageError("give exactly one of a folder (such as /acme), --damaged, --uploading and "
-                               "--blocked-symlinks.")
+        raise click.UsageError(
+            "give exactly one of a folder (such as /acme), --damaged, --uploading and --blocked-symlinks."
+        )
     if blocked_symlinks:
         _list_blocked_symlinks(client, output)
         return 0
@@ -116,8 +128,12 @@ def unfinished(client: Client, output: str, path: str) -> None:
     inspection). The size is what an upload has stored or reserved.
     """
     rows = _all(client, "unfinished", "id", path=as_text(path))
-    print_list(output, rows, ("id", "state", "size", "user", "sender", "path"), lambda row: (
-        str(row["id"]), row["state"], row["size"], row["user"], row["sender"], row["path"]))
+    print_list(
+        output,
+        rows,
+        ("id", "state", "size", "user", "sender", "path"),
+        lambda row: (str(row["id"]), row["state"], row["size"], row["user"], row["sender"], row["path"]),
+    )
 
 
 @file.command(epilog="Example: raftmft file discard 4711")
@@ -168,33 +184,69 @@ def drop(client: Client, output: str, preview: Preview, version: int) -> None:
     say(output, dropped, f"the lost version {version} of {dropped['path']} is dropped")
 
 
-@file.command(cls=PreviewedCommand,
-              epilog="Example: raftmft file restore /:inbox --all --as-of 2027-03-01T08:00:00Z --dry-run")
+@file.command(
+    cls=PreviewedCommand, epilog="Example: raftmft file restore /:inbox --all --as-of 2027-03-01T08:00:00Z --dry-run"
+)
 @click.argument("path")
-@click.option("--version", type=click.IntRange(min=1),
-              help="The version to restore, from 'raftmft file versions'.  [default: the one most recently deleted or "
-                   "replaced]")
-@click.option("--as-of", type=Moment(back=True), metavar="TIME",
-              help="Put PATH back as it was at this time, like 2027-03-01T08:00:00Z or 2h (ago). Without an offset, "
-                   "the time is in UTC.")
-@click.option("--from", "backup", metavar="NAME",
-              help="Restore from this backup target: the newest snapshot that contains PATH, or the last one at or "
-                   "before --as-of.")
+@click.option(
+    "--version",
+    type=click.IntRange(min=1),
+    help="The version to restore, from 'raftmft file versions'.  [default: the one most recently deleted or replaced]",
+)
+@click.option(
+    "--as-of",
+    type=Moment(back=True),
+    metavar="TIME",
+    help="Put PATH back as it was at this time, like 2027-03-01T08:00:00Z or 2h (ago). Without an offset, "
+    "the time is in UTC.",
+)
+@click.option(
+    "--from",
+    "backup",
+    metavar="NAME",
+    help="Restore from this backup target: the newest snapshot that contains PATH, or the last one at or "
+    "before --as-of.",
+)
 @click.option("--snapshot", metavar="ID", help="With --from, restore from this snapshot.")
 @click.option("--to", metavar="PATH", default="", help="Restore to this path instead.")
-@click.option("--overwrite", is_flag=True,
-              help="Replace an existing file. The replaced file is kept if the retention policy keeps versions or "
-                   "trash. With --as-of or --from, this is needed only if it would not be kept, or exists at --to.")
-@click.option("--all", "every", is_flag=True,
-              help="With --as-of or --from, restore a whole directory, home or folder. Otherwise, restore every file "
-                   "in the trash below PATH whose path is not in use.")
-@click.option("--removed", is_flag=True,
-              help="With --all, restore the files that administrators have removed or moved, instead of the others.")
-@click.option("--delete-newer", is_flag=True,
-              help="With --all and --as-of or --from, permanently delete newer files if there is no trash for them.")
-def restore(client: Client, output: str, preview: Preview, path: str, version: int | None, as_of: str | None,
-            backup: str | None, snapshot: str | None, to: str, overwrite: bool, every: bool,
-            removed: bool, delete_newer: bool) -> None:
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace an existing file. The replaced file is kept if the retention policy keeps versions or "
+    "trash. With --as-of or --from, this is needed only if it would not be kept, or exists at --to.",
+)
+@click.option(
+    "--all",
+    "every",
+    is_flag=True,
+    help="With --as-of or --from, restore a whole directory, home or folder. Otherwise, restore every file "
+    "in the trash below PATH whose path is not in use.",
+)
+@click.option(
+    "--removed",
+    is_flag=True,
+    help="With --all, restore the files that administrators have removed or moved, instead of the others.",
+)
+@click.option(
+    "--delete-newer",
+    is_flag=True,
+    help="With --all and --as-of or --from, permanently delete newer files if there is no trash for them.",
+)
+def restore(
+    client: Client,
+    output: str,
+    preview: Preview,
+    path: str,
+    version: int | None,
+    as_of: str | None,
+    backup: str | None,
+    snapshot: str | None,
+    to: str,
+    overwrite: bool,
+    every: bool,
+    removed: bool,
+    delete_newer: bool,
+) -> None:
     """Restore a file or a tree from versions, trash or a backup.
 
     PATH is /USER/path or /:FOLDER/path. Missing parent directories are created.
@@ -219,22 +271,44 @@ def restore(client: Client, output: str, preview: Preview, path: str, version: i
         return
     if version:
         raise click.UsageError("--version cannot be combined with --as-of or --from.")
-    body = {"path": as_text(path), "as_of": as_of, "from": backup, "snapshot": snapshot, "to": as_text(to),
-            "all": every, "overwrite": overwrite, "delete_newer": delete_newer}
+    body = {
+        "path": as_text(path),
+        "as_of": as_of,
+        "from": backup,
+        "snapshot": snapshot,
+        "to": as_text(to),
+        "all": every,
+        "overwrite": overwrite,
+        "delete_newer": delete_newer,
+    }
     given = {key: value for key, value in body.items() if value is not None}
     if not restore_removed_folder(client, output, given, dry_run=preview.dry_run):
         restore_as_of(client, output, preview, given)
 
 
-def _restore_kept(client: Client, output: str, preview: Preview, path: str, version: int | None, to: str, *,
-                  overwrite: bool, every: bool, removed: bool) -> None:
+def _restore_kept(
+    client: Client,
+    output: str,
+    preview: Preview,
+    path: str,
+    version: int | None,
+    to: str,
+    *,
+    overwrite: bool,
+    every: bool,
+    removed: bool,
+) -> None:
     def bring(where: str) -> Any:
-        return client.call("POST", "/api/v1/file/restore",
-                           {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite})
+        return client.call(
+            "POST",
+            "/api/v1/file/restore",
+            {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite},
+        )
 
     if every and (version or to or overwrite):
-        raise click.UsageError("--all cannot be combined with --version, --to or --overwrite, unless --as-of or "
-                               "--from is given.")
+        raise click.UsageError(
+            "--all cannot be combined with --version, --to or --overwrite, unless --as-of or --from is given."
+        )
     preview.confirm("file restore", "Replace the file?", path=as_text(path), to=as_text(to), overwrite=overwrite)
     if not every:
         done = bring(as_text(path))
@@ -244,15 +318,24 @@ def _restore_kept(client: Client, output: str, preview: Preview, path: str, vers
     latest = {row["path"]: row for row in sorted(rows, key=lambda row: row["index"]) if not row["replaced"]}
     free = {where for where, row in latest.items() if bool(row.get("removed_by")) == removed}
     if not removed and (skipped := len(latest) - len(free)):
-        click.echo(f"Note: --all skips {counted(skipped, 'file')} that an administrator has removed or moved. To "
-                   "restore those, add --removed.", err=True)
+        click.echo(
+            f"Note: --all skips {counted(skipped, 'file')} that an administrator has removed or moved. To "
+            "restore those, add --removed.",
+            err=True,
+        )
     if private := set(filter(_PRIVATE_PATH.match, free)):
         free -= private
-        click.echo(f"Note: --all skips {counted(len(private), 'file')} of private requests. See raftmft file trash, "
-                   "and restore each with --to.", err=True)
+        click.echo(
+            f"Note: --all skips {counted(len(private), 'file')} of private requests. See raftmft file trash, "
+            "and restore each with --to.",
+            err=True,
+        )
     if any(row["replaced"] for row in rows) or _keeps_versions(client, as_text(path)):
-        click.echo("Note: --all skips overwritten files, and restores the last content of deleted ones. To go back to "
-                   "a point in time, add --as-of TIME.", err=True)
+        click.echo(
+            "Note: --all skips overwritten files, and restores the last content of deleted ones. To go back to "
+            "a point in time, add --as-of TIME.",
+            err=True,
+        )
     restored, errors = [], []
     for where in sorted(free):
         try:
@@ -267,8 +350,10 @@ def _restore_kept(client: Client, output: str, preview: Preview, path: str, vers
 def _keeps_versions(client: Client, path: str) -> bool:
     """Returns whether the path's tree may have overwritten files that its trash does not show."""
     tree = "/" + path.removeprefix("/").partition("/")[0]
-    return any(one["path"] == tree and one["versions"] and one["kept_files"]
-               for one in client.get("/api/v1/retention")["policies"])
+    return any(
+        one["path"] == tree and one["versions"] and one["kept_files"]
+        for one in client.get("/api/v1/retention")["policies"]
+    )
 
 
 def _list_blocked_symlinks(client: Client, output: str) -> None:
@@ -280,12 +365,16 @@ def _list_blocked_symlinks(client: Client, output: str) -> None:
         is_scanning |= page["scanning"]
         after = page["next"]
     if is_scanning:
-        click.echo("Note: the cluster is still looking for links from before the upgrade; run this again in a few "
-                   "minutes.", err=True)
+        click.echo(
+            "Note: the cluster is still looking for links from before the upgrade; run this again in a few minutes.",
+            err=True,
+        )
     exit_if_json(output, rows)
     if rows:
-        print_table(("reason", "creator", "path", "target"),
-                    [(row["reason"], row["creator"] or "(removed)", row["path"], row["target"]) for row in rows])
+        print_table(
+            ("reason", "creator", "path", "target"),
+            [(row["reason"], row["creator"] or "(removed)", row["path"], row["target"]) for row in rows],
+        )
     else:
         click.echo("no symbolic link is blocked")
 
@@ -295,8 +384,10 @@ def _print_kept(output: str, rows: list[dict[str, Any]]) -> None:
 
 
 def _print_partials(rows: list[dict[str, Any]]) -> None:
-    print_table(("kind", "size", "uploader", "expires", "path"), [
-        ("partial", row["partial_bytes"], row["user"], row["expires"] or "(uploading)", row["path"]) for row in rows])
+    print_table(
+        ("kind", "size", "uploader", "expires", "path"),
+        [("partial", row["partial_bytes"], row["user"], row["expires"] or "(uploading)", row["path"]) for row in rows],
+    )
 
 
 def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, Any]]:
@@ -311,15 +402,28 @@ def _tell(value: dict[str, Any]) -> None:
     silent = f"; no answer from {', '.join(value['silent'])}" if value["silent"] else ""
     for name, text in (
         ("file", f"{value['path']} of {value['user']}" + (", a partial upload" if value["partial"] else "")),
-        ("size", f"{size_text(value['size'])} ({value['size']} bytes), {counted(value['chunk_count'], 'chunk')}, "
-                 f"manifest depth {value['depth']}"),
-        ("digest", value["digest"] or "-"), ("version", value["version"]), ("modified", value["mtime"]),
+        (
+            "size",
+            f"{size_text(value['size'])} ({value['size']} bytes), {counted(value['chunk_count'], 'chunk')}, "
+            f"manifest depth {value['depth']}",
+        ),
+        ("digest", value["digest"] or "-"),
+        ("version", value["version"]),
+        ("modified", value["mtime"]),
         ("mode", value["mode"]),
         ("health", f"{value['health']}, {counted(value['replicas'], 'copy', 'copies')} wanted{lacking}{silent}"),
     ):
         click.echo(f"{name + ':':10}{text}")
-    print_table(("chunk", "id", "size", "owners", "held by"), [
-        ("index" if chunk["number"] is None else str(chunk["number"]), chunk["id"][:16],
-         "" if chunk["size"] is None else chunk["size"], " ".join(chunk["owners"]),
-         " ".join(chunk["holders"]) or "nobody")
-        for chunk in value["chunks"]])
+    print_table(
+        ("chunk", "id", "size", "owners", "held by"),
+        [
+            (
+                "index" if chunk["number"] is None else str(chunk["number"]),
+                chunk["id"][:16],
+                "" if chunk["size"] is None else chunk["size"],
+                " ".join(chunk["owners"]),
+                " ".join(chunk["holders"]) or "nobody",
+            )
+            for chunk in value["chunks"]
+        ],
+    )

@@ -52,15 +52,19 @@ def run_import(client: Client, source: Source, options: Options, output: str) ->
             _print_text(importer, vanished, started)
         print_warnings(warnings)
     if count := importer.left_out.count:
-        click.echo(f"raftmft: {counted(count, 'entry', 'entries')} {'would be ' * options.is_dry}left out; fix the "
-                   "causes and run the command again, or use --exclude", err=True)
+        click.echo(
+            f"raftmft: {counted(count, 'entry', 'entries')} {'would be ' * options.is_dry}left out; fix the "
+            "causes and run the command again, or use --exclude",
+            err=True,
+        )
     return FAILED if count or shortages else 0
 
 
 def _start(client: Client, source: Source, path: str, *, is_dry: bool) -> Any:
     try:
-        return client.call("POST", ROUTE, {"path": path, "source": as_text(os.path.abspath(source.directory)),
-                                           "dry_run": is_dry})
+        return client.call(
+            "POST", ROUTE, {"path": path, "source": as_text(os.path.abspath(source.directory)), "dry_run": is_dry}
+        )
     except NotFound as error:
         if ROUTE not in str(error):
             raise
@@ -73,8 +77,10 @@ def _preview(client: Client, importer: Importer, vanished: Vanished, started: di
     with progress("comparing") as show:
         vanished.find(show)
     if not options.allows_empty and vanished.is_source_empty():
-        raise RaftmftError("the source is empty, so nothing was changed; check that it is mounted, or add "
-                           "--allow-empty to remove what was imported from it")
+        raise RaftmftError(
+            "the source is empty, so nothing was changed; check that it is mounted, or add "
+            "--allow-empty to remove what was imported from it"
+        )
     if options.is_dry:
         return
     asks = False
@@ -97,8 +103,10 @@ def _transfer(importer: Importer, vanished: Vanished) -> None:
     with progress("comparing" if is_dry else "importing") as show:
         if importer.options.syncs:
             vanished.report(importer) if is_dry else vanished.remove(show)
-        importer.run(lambda: show(f"{_summary(importer)}; {size_text(importer.counts['read_bytes'])} read"),
-                     vanished.replaced if is_dry else ())
+        importer.run(
+            lambda: show(f"{_summary(importer)}; {size_text(importer.counts['read_bytes'])} read"),
+            vanished.replaced if is_dry else (),
+        )
 
 
 def _summary(importer: Importer) -> str:
@@ -109,21 +117,30 @@ def _summary(importer: Importer) -> str:
 def _shortages(importer: Importer, vanished: Vanished, started: dict[str, Any]) -> list[str]:
     """Returns what a dry run misses by checking each file against the quota alone."""
     counts, freed = importer.counts, vanished.counts if importer.options.syncs else {"bytes": 0, "file": 0}
-    return [f"the quota has space for {text(free)}, but the new files need {text(needed)}; raise it first"
-            for free, needed, text in (
-                (started["free_bytes"], counts["new_bytes"] - freed["bytes"], size_text),
-                (started["free_files"], counts["new_files"] - freed["file"], lambda count: counted(count, "file")))
-            if free is not None and needed > free]
+    return [
+        f"the quota has space for {text(free)}, but the new files need {text(needed)}; raise it first"
+        for free, needed, text in (
+            (started["free_bytes"], counts["new_bytes"] - freed["bytes"], size_text),
+            (started["free_files"], counts["new_files"] - freed["file"], lambda count: counted(count, "file")),
+        )
+        if free is not None and needed > free
+    ]
 
 
 def _print_losses(vanished: Vanished, started: dict[str, Any], *, err: bool) -> None:
     counts = vanished.counts
     if counts["file"]:
-        click.echo(f"Removes {counted(counts['file'], 'file')} with {size_text(counts['bytes'])}, restorable for "
-                   f"{started['restorable_days']} days with raftmft file restore.", err=err)
+        click.echo(
+            f"Removes {counted(counts['file'], 'file')} with {size_text(counts['bytes'])}, restorable for "
+            f"{started['restorable_days']} days with raftmft file restore.",
+            err=err,
+        )
     if counts["directory"] or counts["link"]:
-        click.echo(f"Removes {counted(counts['directory'], 'directory', 'directories')} and "
-                   f"{counted(counts['link'], 'link')}, which cannot be restored from the trash.", err=err)
+        click.echo(
+            f"Removes {counted(counts['directory'], 'directory', 'directories')} and "
+            f"{counted(counts['link'], 'link')}, which cannot be restored from the trash.",
+            err=err,
+        )
 
 
 def _print_lists(importer: Importer, *, err: bool) -> None:
@@ -140,8 +157,10 @@ def _print_lists(importer: Importer, *, err: bool) -> None:
 def _print_text(importer: Importer, vanished: Vanished, started: dict[str, Any]) -> None:
     counts, dry_run = importer.counts, importer.options.is_dry
     _print_lists(importer, err=False)
-    click.echo(f"{_summary(importer)}; {counted(counts['files'], 'file')} with {size_text(counts['bytes'])} "
-               f"{'would be ' * dry_run}imported")
+    click.echo(
+        f"{_summary(importer)}; {counted(counts['files'], 'file')} with {size_text(counts['bytes'])} "
+        f"{'would be ' * dry_run}imported"
+    )
     if counts["superseded"]:
         click.echo("Superseded entries were deleted or replaced in the cluster, and stay so; see --restore-deleted.")
     if counts["removable"]:
@@ -155,10 +174,17 @@ def _print_text(importer: Importer, vanished: Vanished, started: dict[str, Any])
 def _print_json(importer: Importer, warnings: list[str]) -> None:
     """Prints one object, without holding its lists in memory."""
     totals = {key: importer.counts[key] for key in (*_RESULTS, "removed", "files", "bytes")}
-    click.echo(json.dumps({"dry_run": importer.options.is_dry, "sync": importer.options.syncs, **totals,
-                           "warnings": warnings})[:-1], nl=False)
-    for key, notes in (("notes", importer.noted), ("left_out", importer.left_out),
-                       ("differences", importer.differences)):
+    click.echo(
+        json.dumps(
+            {"dry_run": importer.options.is_dry, "sync": importer.options.syncs, **totals, "warnings": warnings}
+        )[:-1],
+        nl=False,
+    )
+    for key, notes in (
+        ("notes", importer.noted),
+        ("left_out", importer.left_out),
+        ("differences", importer.differences),
+    ):
         click.echo(f', "{key}": [', nl=False)
         for number, note in enumerate(notes.read()):
             click.echo(f"{',' * bool(number)}\n  {json.dumps(note)}", nl=False)

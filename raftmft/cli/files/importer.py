@@ -129,7 +129,8 @@ class Importer:
     def has_met_all_records(self) -> bool:
         """Returns whether the run has shown that the source has everything that was imported."""
         return not self._records or (
-            self.counts["known"] == self._records and not self._has_retried and not self.left_out.count)
+            self.counts["known"] == self._records and not self._has_retried and not self.left_out.count
+        )
 
     def records(self, route: str = "records") -> Iterator[Any]:
         """Yields the items of all pages of a route that lists the records below the selected directory."""
@@ -141,7 +142,7 @@ class Importer:
 
     def local(self, key: str) -> bytes:
         """Returns the path in the source for the key of a record."""
-        return bytes_of(key)[len(self._top):].lstrip(b"/")
+        return bytes_of(key)[len(self._top) :].lstrip(b"/")
 
     def post(self, route: str, **body: Any) -> Any:
         """Sends a request about the home or folder, and returns the answer."""
@@ -175,10 +176,17 @@ class Importer:
         return bool(path)
 
     def _import(self, batch: Sequence[Found]) -> None:
-        compared = self.post("compare", restore_deleted=self.options.restores, stamps=list(map(self._stamp, batch)),
-                             paths=[text_of(self._key(found)) for found in batch])
-        self._count(known=compared["known"], superseded=compared["superseded"],
-                    unchanged=len(batch) - len(compared["pending"]) - compared["superseded"])
+        compared = self.post(
+            "compare",
+            restore_deleted=self.options.restores,
+            stamps=list(map(self._stamp, batch)),
+            paths=[text_of(self._key(found)) for found in batch],
+        )
+        self._count(
+            known=compared["known"],
+            superseded=compared["superseded"],
+            unchanged=len(batch) - len(compared["pending"]) - compared["superseded"],
+        )
         foreign = set(compared["foreign"] if self.options.syncs and not self.options.any_source else ())
         for is_foreign in (False, True):
             described = self._described([batch[at] for at in compared["pending"] if (at in foreign) == is_foreign])
@@ -202,15 +210,28 @@ class Importer:
                 except Unreadable as error:
                     self.left_out.add(found.path, str(error))
                     continue
-            yield found, SentEntry(self._key(found), KINDS[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode),
-                                   _seconds(status.st_atime_ns), _seconds(status.st_mtime_ns), self._stamp(found),
-                                   size, "", found.target, content)
+            yield (
+                found,
+                SentEntry(
+                    self._key(found),
+                    KINDS[stat.S_IFMT(status.st_mode)],
+                    stat.S_IMODE(status.st_mode),
+                    _seconds(status.st_atime_ns),
+                    _seconds(status.st_mtime_ns),
+                    self._stamp(found),
+                    size,
+                    "",
+                    found.target,
+                    content,
+                ),
+            )
 
     def _send(self, entries: Sequence[tuple[Found, SentEntry]], *, is_foreign: bool = False) -> None:
         """Imports entries. Those that another source has imported are only compared."""
         body = encode([entry for _, entry in entries])
-        results = self._put("entries", len(body), lambda: [body],
-                            dry_run=json.dumps(self._is_dry or is_foreign))["results"]
+        results = self._put("entries", len(body), lambda: [body], dry_run=json.dumps(self._is_dry or is_foreign))[
+            "results"
+        ]
         with_digests = []
         for (found, entry), result in zip(entries, results, strict=True):
             try:
@@ -232,8 +253,17 @@ class Importer:
             self._send(with_digests, is_foreign=is_foreign)
 
     def _upload(self, found: Found, entry: SentEntry) -> Any:
-        return self._put("content", entry.size, lambda: self._pieces(found), path=text_of(entry.path), size=entry.size,
-                         stamp=entry.stamp, mode=entry.mode, atime=entry.atime, mtime=entry.mtime)
+        return self._put(
+            "content",
+            entry.size,
+            lambda: self._pieces(found),
+            path=text_of(entry.path),
+            size=entry.size,
+            stamp=entry.stamp,
+            mode=entry.mode,
+            atime=entry.atime,
+            mtime=entry.mtime,
+        )
 
     def _pieces(self, found: Found) -> Iterator[bytes]:
         for piece in self.source.read(found):
@@ -257,8 +287,13 @@ class Importer:
                     self.counts["new_files"] += 1
                     self.counts["new_bytes"] += status.st_size
         if is_copied and self._records:
-            self.differences.add(found.path, "", change="added" if word == "new" else word,
-                                 detail=result.get("detail", ""), state="pending" if self._is_dry else "applied")
+            self.differences.add(
+                found.path,
+                "",
+                change="added" if word == "new" else word,
+                detail=result.get("detail", ""),
+                state="pending" if self._is_dry else "applied",
+            )
         if is_copied and not 0 <= status.st_mtime_ns // 10**9 <= MAX_TIME_S:
             self.noted.add(found.path, "its time is not between 1970 and 2106, and is set to the nearer of the two")
         if is_copied and found.target.startswith(b"/"):
@@ -275,8 +310,11 @@ class Importer:
 
     def _put(self, route: str, length: int, pieces: Callable[[], Iterable[bytes]], /, **query: Any) -> Any:
         given = urlencode({"tree": self._tree, "restore_deleted": json.dumps(self.options.restores), **query})
-        return self._retried(lambda: self._client.call("PUT", f"{ROUTE}/{route}?{given}", content=(length, pieces()),
-                                                       timeout_s=REQUEST_LIMIT_S))
+        return self._retried(
+            lambda: self._client.call(
+                "PUT", f"{ROUTE}/{route}?{given}", content=(length, pieces()), timeout_s=REQUEST_LIMIT_S
+            )
+        )
 
     def _retried(self, request: Callable[[], Any]) -> Any:
         """Repeats a request while the node restarts or the cluster has no leader."""

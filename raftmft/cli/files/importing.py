@@ -14,26 +14,61 @@ from raftmft.cli.common.inputs import as_text
 @click.command("import", cls=NodeCommand, epilog="Example: raftmft file import /srv/sftp/acme /acme --dry-run")
 @click.argument("directory", type=click.Path(readable=False))
 @click.argument("path")
-@click.option("--path", "subdirectory", metavar="SUBDIRECTORY", default="",
-              help="Import only this directory below DIRECTORY, to the same place below PATH.")
-@click.option("--names", metavar="PATTERNS", default="",
-              help="Import only the files and links whose names match, like '*.csv,!tmp*'.")
-@click.option("--exclude", metavar="PATTERN", multiple=True,
-              help="Skip the names that match, such as .ssh or '*.tmp'. A pattern with a slash matches the path below "
-                   "DIRECTORY. Can be repeated.")
-@click.option("--restore-deleted", is_flag=True,
-              help="Also copy what was imported before and has since been deleted in the cluster.")
-@click.option("--sync", is_flag=True,
-              help="Also remove what was imported from DIRECTORY and is no longer there. Files go to the trash.")
-@click.option("--any-source", is_flag=True,
-              help="With --sync, include what was imported from another directory or host, or by version 0.4.0.")
+@click.option(
+    "--path",
+    "subdirectory",
+    metavar="SUBDIRECTORY",
+    default="",
+    help="Import only this directory below DIRECTORY, to the same place below PATH.",
+)
+@click.option(
+    "--names",
+    metavar="PATTERNS",
+    default="",
+    help="Import only the files and links whose names match, like '*.csv,!tmp*'.",
+)
+@click.option(
+    "--exclude",
+    metavar="PATTERN",
+    multiple=True,
+    help="Skip the names that match, such as .ssh or '*.tmp'. A pattern with a slash matches the path below "
+    "DIRECTORY. Can be repeated.",
+)
+@click.option(
+    "--restore-deleted",
+    is_flag=True,
+    help="Also copy what was imported before and has since been deleted in the cluster.",
+)
+@click.option(
+    "--sync",
+    is_flag=True,
+    help="Also remove what was imported from DIRECTORY and is no longer there. Files go to the trash.",
+)
+@click.option(
+    "--any-source",
+    is_flag=True,
+    help="With --sync, include what was imported from another directory or host, or by version 0.4.0.",
+)
 @click.option("--allow-empty", is_flag=True, help="With --sync, continue even if the source is empty.")
-@click.option("--dry-run", is_flag=True,
-              help="Show what would be copied, removed and left out, without changing anything.")
+@click.option(
+    "--dry-run", is_flag=True, help="Show what would be copied, removed and left out, without changing anything."
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def import_files(client: Client, output: str, directory: str, path: str, subdirectory: str, names: str,
-                 exclude: tuple[str, ...], restore_deleted: bool, sync: bool, any_source: bool, allow_empty: bool,
-                 dry_run: bool, yes: bool) -> int:
+def import_files(
+    client: Client,
+    output: str,
+    directory: str,
+    path: str,
+    subdirectory: str,
+    names: str,
+    exclude: tuple[str, ...],
+    restore_deleted: bool,
+    sync: bool,
+    any_source: bool,
+    allow_empty: bool,
+    dry_run: bool,
+    yes: bool,
+) -> int:
     """Copy a directory of this host into the cluster.
 
     The entries of DIRECTORY are copied into PATH, which is /USER/path or /:FOLDER/path, with their times, modes and

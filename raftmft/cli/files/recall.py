@@ -19,21 +19,26 @@ LIMIT_S = 3600.0
 
 def _common_options(function: Callable[..., None]) -> Callable[..., None]:
     for option in (
-            click.option("--keep-events", is_flag=True, help="Let the unfinished events of rules still deliver it."),
-            click.option("--recursive", is_flag=True, help="Allow directories, with everything in them."),
-            click.option("--reason", default="", help="The reason, for the audit log and the file's timeline.")):
+        click.option("--keep-events", is_flag=True, help="Let the unfinished events of rules still deliver it."),
+        click.option("--recursive", is_flag=True, help="Allow directories, with everything in them."),
+        click.option("--reason", default="", help="The reason, for the audit log and the file's timeline."),
+    ):
         function = option(function)
     return function
 
 
 @click.command(cls=PreviewedCommand, epilog="Example: raftmft file remove /acme/out/may.csv --reason 'wrong partner'")
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True)
-@click.option("--version", type=click.IntRange(min=1),
-              help="Hide this former version or trash entry from users, and leave the current file alone. See "
-                   "'raftmft file versions'.")
+@click.option(
+    "--version",
+    type=click.IntRange(min=1),
+    help="Hide this former version or trash entry from users, and leave the current file alone. See "
+    "'raftmft file versions'.",
+)
 @_common_options
-def remove(client: Client, output: str, preview: Preview, paths: tuple[str, ...], version: int | None,
-           **options: Any) -> None:
+def remove(
+    client: Client, output: str, preview: Preview, paths: tuple[str, ...], version: int | None, **options: Any
+) -> None:
     """Remove files that went to the wrong place.
 
     PATH is /USER/path or /:FOLDER/path. The preview says who has already downloaded a file, and what rules have done
@@ -51,8 +56,9 @@ def remove(client: Client, output: str, preview: Preview, paths: tuple[str, ...]
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True)
 @click.argument("destination")
 @_common_options
-def move(client: Client, output: str, preview: Preview, paths: tuple[str, ...], destination: str,
-         **options: Any) -> None:
+def move(
+    client: Client, output: str, preview: Preview, paths: tuple[str, ...], destination: str, **options: Any
+) -> None:
     """Move files, also to another home or folder.
 
     PATH is /USER/path or /:FOLDER/path, and DESTINATION is its new path. With a final slash or several paths, it is the
@@ -66,11 +72,15 @@ def move(client: Client, output: str, preview: Preview, paths: tuple[str, ...], 
     _recall(client, output, preview, "move", paths, to=as_text(destination) + "/" * (len(paths) > 1), **options)
 
 
-def _recall(client: Client, output: str, preview: Preview, verb: str, paths: Sequence[str], reason: str,
-            **fields: Any) -> None:
+def _recall(
+    client: Client, output: str, preview: Preview, verb: str, paths: Sequence[str], reason: str, **fields: Any
+) -> None:
     unique = dict.fromkeys("/" + as_text(path).strip("/") for path in paths)
-    requests = [{"path": path, **fields} for path in unique
-                if not any(path[:at] in unique for at, character in enumerate(path) if character == "/")]
+    requests = [
+        {"path": path, **fields}
+        for path in unique
+        if not any(path[:at] in unique for at, character in enumerate(path) if character == "/")
+    ]
     impacts = preview.confirm_all(f"file {verb}", f"{verb.capitalize()} {counted(len(requests), 'path')}?", requests)
     results = []
     try:

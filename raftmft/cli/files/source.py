@@ -84,7 +84,8 @@ class Source:
                 for item in listing:
                     own = os.fsencode(item.name)
                     if self._is_walked(prefix + own, item) and (
-                            found := self._look(prefix + own, own, descriptor, left_out)):
+                        found := self._look(prefix + own, own, descriptor, left_out)
+                    ):
                         yield found, descriptor
         except OSError as error:
             left_out(path, f"its entries cannot be listed: {error.strerror}")
@@ -94,7 +95,7 @@ class Source:
 
     def _is_walked(self, path: bytes, item: os.DirEntry[str]) -> bool:
         names = tuple(path.split(b"/"))
-        if self._exclusions.excludes_entry(names) or names[:len(self.below)] != self.below[:len(names)]:
+        if self._exclusions.excludes_entry(names) or names[: len(self.below)] != self.below[: len(names)]:
             return False
         return not self._files.unmet(names) or item.is_dir(follow_symlinks=False)
 
@@ -143,8 +144,7 @@ class Source:
         return descriptor
 
     def read(self, found: Found, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:
-        """Yields the content of a file in pieces. Raises Unreadable instead of a piece if it is no longer as `found`.
-        """
+        """Yields the content of a file in pieces. Raises Unreadable instead of a piece if it is no longer as `found`."""
         status, descriptor = found.status, None
         await_tick(status)
         try:
@@ -161,8 +161,9 @@ class Source:
                 if not left:
                     return
         except OSError as error:
-            raise Unreadable(CHANGING if isinstance(error, FileNotFoundError) else
-                             f"it cannot be read: {error.strerror}") from None
+            raise Unreadable(
+                CHANGING if isinstance(error, FileNotFoundError) else f"it cannot be read: {error.strerror}"
+            ) from None
         finally:
             if descriptor is not None:
                 os.close(descriptor)

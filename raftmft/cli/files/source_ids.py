@@ -23,14 +23,18 @@ class SourceIds:
         local, remote = self._directory.split(b"/"), top.split(b"/")
         while local and remote and local[-1] == remote[-1]:  # importing /srv/a/in to /a/in is a part of /srv/a to /a
             del local[-1], remote[-1]
-        self._name = b"\0".join([os.fsencode(socket.gethostname()), _read("/etc/machine-id"), b"/".join(local),
-                                 b"/".join(remote), b""])
+        self._name = b"\0".join(
+            [os.fsencode(socket.gethostname()), _read("/etc/machine-id"), b"/".join(local), b"/".join(remote), b""]
+        )
         self.read_mounts()
 
     def read_mounts(self) -> None:
         """Reads the current mount points."""
-        points = [re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), line.split(b" ")[1])
-                  for line in _read(MOUNT_TABLE).split(b"\n") if line]
+        points = [
+            re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), line.split(b" ")[1])
+            for line in _read(MOUNT_TABLE).split(b"\n")
+            if line
+        ]
         self._ids = {point: blake2b(self._name + point, digest_size=8).hexdigest() for point in [b"", *points]}
 
     def of(self, path: bytes) -> str:

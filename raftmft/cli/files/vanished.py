@@ -56,8 +56,11 @@ class Vanished:
         """Does as much of `find` and `report` as a node of version 0.4.0 allows."""
         for path in map(self._importer.local, self._importer.records("paths")):
             if self._source.selects(path, is_directory=False) and self._source.type_at(path) == 0:
-                self._report(self._importer, {"path": text_of(path), "result": "removed", "reason": "", "detail": GONE},
-                             "pending")
+                self._report(
+                    self._importer,
+                    {"path": text_of(path), "result": "removed", "reason": "", "detail": GONE},
+                    "pending",
+                )
 
     def is_source_empty(self) -> bool:
         """Returns whether entries would be removed although the source has no file and nothing that was imported."""
@@ -65,9 +68,11 @@ class Vanished:
 
     def warnings(self) -> list[str]:
         """Returns what the user should know about the entries of other sources."""
-        return [f"the destination has {counted(self._foreign, 'entry', 'entries')} from another directory or host, or "
-                f"from a file system that is not mounted now, such as {text_of(self._example)}; --sync keeps these "
-                "unless you add --any-source"] * bool(self._foreign)
+        return [
+            f"the destination has {counted(self._foreign, 'entry', 'entries')} from another directory or host, or "
+            f"from a file system that is not mounted now, such as {text_of(self._example)}; --sync keeps these "
+            "unless you add --any-source"
+        ] * bool(self._foreign)
 
     def report(self, run: Importer) -> None:
         """Adds what was found to the results of a run, and removes nothing."""
@@ -123,13 +128,19 @@ class Vanished:
         return False
 
     def _send(self, entries: list[dict[str, Any]], *, is_dry: bool) -> Any:
-        return self._importer.post("remove", dry_run=is_dry, paths=[one["key"] for one in entries],
-                                   stamps=[one["stamp"] for one in entries])["results"]
+        return self._importer.post(
+            "remove", dry_run=is_dry, paths=[one["key"] for one in entries], stamps=[one["stamp"] for one in entries]
+        )["results"]
 
     def _report(self, run: Importer, entry: dict[str, Any], state: str) -> None:
         path, result = bytes_of(entry["path"]), entry["result"]
-        run.differences.add(path, entry["reason"], change="removed", detail=entry["detail"],
-                            state=state if result == "removed" else "kept")
+        run.differences.add(
+            path,
+            entry["reason"],
+            change="removed",
+            detail=entry["detail"],
+            state=state if result == "removed" else "kept",
+        )
         if not self._options.syncs:
             run.counts["removable"] += result == "removed"
             if entry["detail"] == GONE:

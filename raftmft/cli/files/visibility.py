@@ -34,8 +34,10 @@ class HiddenFiles:
     def warnings(self, known: Sequence[str]) -> list[str]:
         """Returns a line for each problem, except those that are `known`."""
         found = [(problem, count) for problem, count in self._counts.most_common() if problem not in known]
-        lines = [f"{counted(count, 'file')}, such as {text_of(self._examples[problem])}: {problem}"
-                 for problem, count in found[:MAX_WARNINGS]]
+        lines = [
+            f"{counted(count, 'file')}, such as {text_of(self._examples[problem])}: {problem}"
+            for problem, count in found[:MAX_WARNINGS]
+        ]
         if others := sum(count for _, count in found[MAX_WARNINGS:]):
             lines.append(f"{counted(others, 'more file')} will be hidden; check each directory with --path --dry-run")
         return lines

@@ -15,15 +15,38 @@ from raftmft.cli.gateways.run import install, run
 from raftmft.text.display import one_line
 
 _PATH = "/api/v1/gateways"
-_COLUMNS = ("name", "address", "state", "connections", "members", "ports", "version", "listen", "passive", "pool",
-            "reuse", "detail")
-_address = partial(click.option, "--address", metavar="HOST[:PORT]",
-                   help="The gateway's own address, which the members dial. The default port is 7030.")
-_REUSE = click.option("--require-session-reuse/--no-require-session-reuse", default=None,
-                      help="Whether each FTPS data connection must resume the TLS session of its login. Otherwise, "
-                           "anyone who controls the gateway can read or replace FTPS transfers.")
-_POOL = click.option("--pool", metavar="NAME", help="Gateways behind one load balancer share a pool, and pass FTPS "
-                                                    "data connections to each other. Use '' for none.")
+_COLUMNS = (
+    "name",
+    "address",
+    "state",
+    "connections",
+    "members",
+    "ports",
+    "version",
+    "listen",
+    "passive",
+    "pool",
+    "reuse",
+    "detail",
+)
+_address = partial(
+    click.option,
+    "--address",
+    metavar="HOST[:PORT]",
+    help="The gateway's own address, which the members dial. The default port is 7030.",
+)
+_REUSE = click.option(
+    "--require-session-reuse/--no-require-session-reuse",
+    default=None,
+    help="Whether each FTPS data connection must resume the TLS session of its login. Otherwise, "
+    "anyone who controls the gateway can read or replace FTPS transfers.",
+)
+_POOL = click.option(
+    "--pool",
+    metavar="NAME",
+    help="Gateways behind one load balancer share a pool, and pass FTPS "
+    "data connections to each other. Use '' for none.",
+)
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft gateway list")
@@ -85,8 +108,11 @@ def set_gateway(client: Client, output: str, name: str, **settings: Any) -> None
         "pool": f"{subject} is now in " + (f"the pool {pool}" if pool else "no pool"),
         "require_session_reuse": (
             f"new FTPS logins through {subject} must reuse their TLS session; for a client that cannot, run: "
-            "raftmft user set NAME --ftp-session-reuse-exempt" if value.get("require_session_reuse") else
-            f"{subject} does not require TLS session reuse; raftmft doctor shows what is still protected")}
+            "raftmft user set NAME --ftp-session-reuse-exempt"
+            if value.get("require_session_reuse")
+            else f"{subject} does not require TLS session reuse; raftmft doctor shows what is still protected"
+        ),
+    }
     say(output, value, "\n".join(line for key, line in lines.items() if key in given))
 
 
@@ -123,8 +149,14 @@ def _path_of(name: str) -> str:
 
 def _row(one: dict[str, Any]) -> list[Any]:
     ports = ", ".join(f"{port['protocol']}:{port['port']}" for port in one["ports"])
-    shown = {"pool": "", **one, "members": ", ".join(one["members"]), "ports": ports, **_reported(one),
-             "reuse": one.get("session_reuse", "unknown")}
+    shown = {
+        "pool": "",
+        **one,
+        "members": ", ".join(one["members"]),
+        "ports": ports,
+        **_reported(one),
+        "reuse": one.get("session_reuse", "unknown"),
+    }
     return [shown[column] for column in _COLUMNS]
 
 
@@ -137,8 +169,12 @@ def _reported(one: dict[str, Any]) -> dict[str, str]:
 
 def _print_token(output: str, value: dict[str, Any]) -> None:
     ipv6_advice = "If the gateway also has IPv4, add --member-listen ::\n" if value["address"].startswith("[") else ""
-    say(output, value, f"The token is shown only once, and expires at {second(value['token_expires'])}.\n"
-                       "For a service, use install instead of run. That keeps the settings of an installed gateway.\n"
-                       f"{ipv6_advice}"
-                       f"Run this on the gateway {value['name']}, which the members will dial at {value['address']}:\n"
-                       f"raftmft gateway run --token {value['token']}")
+    say(
+        output,
+        value,
+        f"The token is shown only once, and expires at {second(value['token_expires'])}.\n"
+        "For a service, use install instead of run. That keeps the settings of an installed gateway.\n"
+        f"{ipv6_advice}"
+        f"Run this on the gateway {value['name']}, which the members will dial at {value['address']}:\n"
+        f"raftmft gateway run --token {value['token']}",
+    )

@@ -37,32 +37,60 @@ def _setting(name: str, text: str, **options: Any) -> Any:
 
 
 _options = combined(
-    click.option("--token", envvar="RAFTMFT_GATEWAY_TOKEN",
-                 help="The token from 'raftmft gateway add'. Only the first start needs it.  [env: "
-                      "RAFTMFT_GATEWAY_TOKEN]"),
+    click.option(
+        "--token",
+        envvar="RAFTMFT_GATEWAY_TOKEN",
+        help="The token from 'raftmft gateway add'. Only the first start needs it.  [env: RAFTMFT_GATEWAY_TOKEN]",
+    ),
     click.option("--token-file", metavar="FILE", help="Read the token from this file, or from standard input with -."),
-    click.option("--data-dir", default=DATA_DIR, show_default=True, type=click.Path(resolve_path=True, path_type=Path),
-                 help="The directory for the gateway's own key."),
-    click.option("--listen", metavar="ADDR", type=without_brackets,
-                 help="The address of the ports for clients. Use :: for IPv6 and IPv4.  [default: 0.0.0.0, or :: if "
-                      "the host has only IPv6 when the gateway is set up]"),
+    click.option(
+        "--data-dir",
+        default=DATA_DIR,
+        show_default=True,
+        type=click.Path(resolve_path=True, path_type=Path),
+        help="The directory for the gateway's own key.",
+    ),
+    click.option(
+        "--listen",
+        metavar="ADDR",
+        type=without_brackets,
+        help="The address of the ports for clients. Use :: for IPv6 and IPv4.  [default: 0.0.0.0, or :: if "
+        "the host has only IPv6 when the gateway is set up]",
+    ),
     _setting("sftp_port", "TCP port for SFTP and scp clients. With 0, it is off.", type=_PORT),
     _setting("https_port", "TCP port for the web client, links and the file API.  [default: off]", type=_PORT),
     _setting("ftp_port", "TCP port for FTPS with explicit TLS, usually 21.  [default: off]", type=_PORT),
     _setting("ftp_implicit_port", "TCP port for FTPS with implicit TLS, usually 990.  [default: off]", type=_PORT),
     _setting("ftp_passive_ports", "TCP ports for FTP's data connections.", metavar="LOW-HIGH"),
-    _setting("ftp_advertise", "The IPv4 address or DNS name for FTP's data connections behind NAT, or a list as in the "
-                              "setting ftp_advertise.  [default: the address that the client has dialed]",
-             metavar="HOST"),
-    _setting("member_listen", "The address of the port that members dial.  [default: that of --listen]",
-             metavar="ADDR", type=without_brackets),
+    _setting(
+        "ftp_advertise",
+        "The IPv4 address or DNS name for FTP's data connections behind NAT, or a list as in the "
+        "setting ftp_advertise.  [default: the address that the client has dialed]",
+        metavar="HOST",
+    ),
+    _setting(
+        "member_listen",
+        "The address of the port that members dial.  [default: that of --listen]",
+        metavar="ADDR",
+        type=without_brackets,
+    ),
     _setting("member_port", "TCP port that members dial.", type=click.IntRange(1, 65535)),
-    _setting("max_connections", "The most connections of clients. One address may have a quarter of them.",
-             type=click.IntRange(1, 1_000_000)),
-    _setting("drain_timeout", "How long connections get to finish after SIGTERM, in seconds.",
-             type=click.IntRange(0, 3600)),
-    click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True,
-                 help="Whether each log line is plain text or a JSON object."))
+    _setting(
+        "max_connections",
+        "The most connections of clients. One address may have a quarter of them.",
+        type=click.IntRange(1, 1_000_000),
+    ),
+    _setting(
+        "drain_timeout", "How long connections get to finish after SIGTERM, in seconds.", type=click.IntRange(0, 3600)
+    ),
+    click.option(
+        "--log-format",
+        type=click.Choice(["text", "json"]),
+        default="text",
+        show_default=True,
+        help="Whether each log line is plain text or a JSON object.",
+    ),
+)
 
 
 @click.command(epilog="Example: raftmft gateway run --token-file token.txt --sftp-port 22 --https-port 443")
@@ -91,12 +119,17 @@ def run(token: str | None, token_file: str | None, data_dir: Path, log_format: s
 
 @click.command(epilog="Example: raftmft gateway install --token-file token.txt --sftp-port 22 --https-port 443")
 @_options
-@click.option("--reset", metavar="NAME", multiple=True,
-              help="Return a setting to its default, as in --reset ftp-advertise. Repeat it for several, or give all.")
+@click.option(
+    "--reset",
+    metavar="NAME",
+    multiple=True,
+    help="Return a setting to its default, as in --reset ftp-advertise. Repeat it for several, or give all.",
+)
 @click.option("--print", "only_print", is_flag=True, help="Print the service unit without installing anything.")
 @output_option
-def install(token: str | None, token_file: str | None, reset: tuple[str, ...], only_print: bool, output: str,
-            **options: Any) -> None:
+def install(
+    token: str | None, token_file: str | None, reset: tuple[str, ...], only_print: bool, output: str, **options: Any
+) -> None:
     """Set up this host's gateway as a systemd service.
 
     Stores the token, and writes a unit that calls 'raftmft gateway run' with the other options. This requires root, and
@@ -115,11 +148,17 @@ def install(token: str | None, token_file: str | None, reset: tuple[str, ...], o
         before = None
     values = _updated(before, _given(options), reset)
     data_dir, settings = values["data_dir"], GatewaySettings(**{name: values[name] for name in asdict(_DEFAULTS)})
-    words = [f"{option_of(name)}={value}" for name, value in asdict(settings).items()
-             if name == "listen" or value != _UNIT_DEFAULTS[name]]
+    words = [
+        f"{option_of(name)}={value}"
+        for name, value in asdict(settings).items()
+        if name == "listen" or value != _UNIT_DEFAULTS[name]
+    ]
     unit = systemd.gateway_unit(data_dir, [*words, f"--log-format={values['log_format']}"], settings.drain_timeout)
-    changes = [{"option": option_of(name), "old": str(old), "new": str(values[name])}
-               for name, old in (before or {}).items() if old != values[name]]
+    changes = [
+        {"option": option_of(name), "old": str(old), "new": str(values[name])}
+        for name, old in (before or {}).items()
+        if old != values[name]
+    ]
     if warning := _family_warning(settings):
         click.echo(f"Warning: {warning}", err=True)
     if only_print:
@@ -183,8 +222,11 @@ def _service_warning(data_dir: Path, settings: GatewaySettings) -> str:
     source_of = click.get_current_context().get_parameter_source
     with suppress(ValueError):
         if (installed := _installed()) and installed["data_dir"] == data_dir:
-            omitted = [f"{option_of(name)}={installed[name]}" for name, value in asdict(settings).items()
-                       if value != installed[name] and source_of(name) is ParameterSource.DEFAULT]
+            omitted = [
+                f"{option_of(name)}={installed[name]}"
+                for name, value in asdict(settings).items()
+                if value != installed[name] and source_of(name) is ParameterSource.DEFAULT
+            ]
             if omitted:
                 return f"running without these options of the installed service: {shlex.join(omitted)}"
     return ""

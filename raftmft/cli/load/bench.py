@@ -30,8 +30,12 @@ from raftmft.text.display import counted
 
 BARS = "▁▂▃▄▅▆▇█"
 RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")
-USAGE_COLUMNS = {bottleneck.NODE: "node process", bottleneck.WORKER: "busiest worker", bottleneck.HOST: "host CPUs",
-                 bottleneck.DISK: "disk"}
+USAGE_COLUMNS = {
+    bottleneck.NODE: "node process",
+    bottleneck.WORKER: "busiest worker",
+    bottleneck.HOST: "host CPUs",
+    bottleneck.DISK: "disk",
+}
 OBSERVE_LIMIT_S = 4.0
 
 
@@ -48,21 +52,52 @@ class Sizes(Read):
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
 @click.option("--user", help="Log in as this existing user. Requires --key.  [default: a temporary user]")
 @click.option("--key", type=click.Path(exists=True, dir_okay=False), help="File with the private SSH key of --user.")
-@click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True,
-              help="Number of concurrent sessions.")
-@click.option("--sizes", type=Sizes(), default=DEFAULT, show_default=True,
-              help="File sizes and their relative frequencies, as SIZE:WEIGHT pairs.")
-@click.option("--read", "read_share", type=click.FloatRange(0, 1), default=0.5, show_default=True,
-              help="The fraction of transfers that are downloads.")
+@click.option(
+    "--sessions", type=click.IntRange(1, 1000), default=32, show_default=True, help="Number of concurrent sessions."
+)
+@click.option(
+    "--sizes",
+    type=Sizes(),
+    default=DEFAULT,
+    show_default=True,
+    help="File sizes and their relative frequencies, as SIZE:WEIGHT pairs.",
+)
+@click.option(
+    "--read",
+    "read_share",
+    type=click.FloatRange(0, 1),
+    default=0.5,
+    show_default=True,
+    help="The fraction of transfers that are downloads.",
+)
 @click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long to measure.")
 @click.option("--cipher", help="The SSH cipher, as for ssh -c.  [default: negotiated]")
-@click.option("--dev", "dev_nodes", type=click.IntRange(1, MAX_NODES),
-              help="Start a temporary local cluster with this many nodes, and benchmark it.")
-@click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
-              help="Compare two results that were saved with -o json, instead of measuring.")
-def bench(client: Client | None, output: str, user: str | None, key: str | None, sessions: int, sizes: Mix,
-          read_share: float, duration: int, cipher: str | None, dev_nodes: int | None,
-          compare: tuple[str, str] | None) -> None:
+@click.option(
+    "--dev",
+    "dev_nodes",
+    type=click.IntRange(1, MAX_NODES),
+    help="Start a temporary local cluster with this many nodes, and benchmark it.",
+)
+@click.option(
+    "--compare",
+    nargs=2,
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="A.json B.json",
+    help="Compare two results that were saved with -o json, instead of measuring.",
+)
+def bench(
+    client: Client | None,
+    output: str,
+    user: str | None,
+    key: str | None,
+    sessions: int,
+    sizes: Mix,
+    read_share: float,
+    duration: int,
+    cipher: str | None,
+    dev_nodes: int | None,
+    compare: tuple[str, str] | None,
+) -> None:
     """Benchmark a cluster with real SFTP sessions.
 
     The OpenSSH client must be installed on this host. Sessions connect to each member in turn and are load-balanced
@@ -77,10 +112,25 @@ def bench(client: Client | None, output: str, user: str | None, key: str | None,
     if (user is None) != (key is None):
         raise click.UsageError("give --user and --key together, or neither of them")
     with found_or_started(client, dev_nodes, "bench", user, key) as target:
-        found = _measure(target, Plan(target.commands(cipher), f"raftmft-bench-{secrets.token_hex(4)}", sessions, sizes,
-                                      read_share, float(duration)))
-    found = {"version": 1, "cipher": cipher or "", "read": read_share, "wanted_sessions": sessions,
-             "sizes": dict(zip(map(str, sizes.sizes), sizes.weights, strict=True)), **found}
+        found = _measure(
+            target,
+            Plan(
+                target.commands(cipher),
+                f"raftmft-bench-{secrets.token_hex(4)}",
+                sessions,
+                sizes,
+                read_share,
+                float(duration),
+            ),
+        )
+    found = {
+        "version": 1,
+        "cipher": cipher or "",
+        "read": read_share,
+        "wanted_sessions": sessions,
+        "sizes": dict(zip(map(str, sizes.sizes), sizes.weights, strict=True)),
+        **found,
+    }
     print_json(found) if output == "json" else _show(found)
 
 
@@ -92,15 +142,20 @@ class _Observer:
 
     def member_of_newest(self) -> str:
         """Returns the member that serves the most recently opened session, or "?"."""
-        rows = [row for row in self._rows("sessions", "sessions", user=self._target.user)
-                if row["id"] not in self._known]
+        rows = [
+            row for row in self._rows("sessions", "sessions", user=self._target.user) if row["id"] not in self._known
+        ]
         self._known.update(row["id"] for row in rows)
         return str(max(rows, key=lambda row: row["id"])["member"]) if rows else "?"
 
     def sample(self, client_pids: Sequence[int]) -> Sample:
         """Returns the usage counters. Members of earlier versions do not report any."""
-        return Sample(self._rows("usage", "members"), time.monotonic(), host_busy_s(),
-                      {pid: process_cpu_s(pid) for pid in (os.getpid(), *client_pids)})
+        return Sample(
+            self._rows("usage", "members"),
+            time.monotonic(),
+            host_busy_s(),
+            {pid: process_cpu_s(pid) for pid in (os.getpid(), *client_pids)},
+        )
 
     def cpu_s(self) -> float:
         """Returns the CPU time of a temporary cluster, or 0 for any other."""
@@ -125,23 +180,33 @@ def _measure(target: Target, plan: Plan) -> dict[str, Any]:
 
 # --- what is shown ---------------------------------------------------------------------------------------------------
 def _show(found: dict[str, Any]) -> None:
-    click.echo(f"{found['up_mb_s']} MB/s up, {found['down_mb_s']} MB/s down, {found['puts_s']} uploads/s, "
-               f"{found['gets_s']} downloads/s in {found['seconds']:.0f} s"
-               + (f", {found['cpu_s_per_gb']} s of CPU per GB" if "cpu_s_per_gb" in found else ""))
+    click.echo(
+        f"{found['up_mb_s']} MB/s up, {found['down_mb_s']} MB/s down, {found['puts_s']} uploads/s, "
+        f"{found['gets_s']} downloads/s in {found['seconds']:.0f} s"
+        + (f", {found['cpu_s_per_gb']} s of CPU per GB" if "cpu_s_per_gb" in found else "")
+    )
     for error, times in found["errors"].items():
         click.echo(f"{times} times: {error}")
     if unfinished := sum(found["unfinished"].values()):
         click.echo(f"{counted(unfinished, 'unfinished transfer')} at the end: counted in MB/s, but not as files")
     if found["sessions_at_start"] < found["wanted_sessions"]:
-        click.echo(f"only {found['sessions_at_start']} of {found['wanted_sessions']} sessions were open at the start; "
-                   "a longer --duration allows more time for the logins")
+        click.echo(
+            f"only {found['sessions_at_start']} of {found['wanted_sessions']} sessions were open at the start; "
+            "a longer --duration allows more time for the logins"
+        )
     click.echo(f"\n{_plot([sum(moved) for moved in found['each_second_mb']])}\n")
-    print_table(("member", "sessions", "MB/s up", "MB/s down", "uploads/s", "downloads/s"),
-                [(row["name"], row["sessions"], *(f"{row[rate]:.1f}" for rate in RATES)) for row in found["members"]])
+    print_table(
+        ("member", "sessions", "MB/s up", "MB/s down", "uploads/s", "downloads/s"),
+        [(row["name"], row["sessions"], *(f"{row[rate]:.1f}" for rate in RATES)) for row in found["members"]],
+    )
     click.echo()
-    print_table(("operation", "count", "p50 ms", "p95 ms", "p99 ms", "max ms"),
-                [(name, row["count"], *(f"{row[part]:.1f}" for part in ("p50", "p95", "p99", "max")))
-                 for name, row in found["latency_ms"].items()])
+    print_table(
+        ("operation", "count", "p50 ms", "p95 ms", "p99 ms", "max ms"),
+        [
+            (name, row["count"], *(f"{row[part]:.1f}" for part in ("p50", "p95", "p99", "max")))
+            for name, row in found["latency_ms"].items()
+        ],
+    )
     click.echo()
     _show_usage(found)
 
@@ -149,17 +214,22 @@ def _show(found: dict[str, Any]) -> None:
 def _show_usage(found: dict[str, Any]) -> None:
     percent = {(row["member"], row["kind"]): f"{row['utilization']:.0%}" for row in found["usage"]}
     if members := sorted({member for member, _ in percent if member}):
-        print_table(("member", *USAGE_COLUMNS.values()),
-                    [(member, *(percent.get((member, kind), "-") for kind in USAGE_COLUMNS)) for member in members])
+        print_table(
+            ("member", *USAGE_COLUMNS.values()),
+            [(member, *(percent.get((member, kind), "-") for kind in USAGE_COLUMNS)) for member in members],
+        )
         click.echo()
-    click.echo(f"Load generator: {percent.get(('', bottleneck.GENERATOR), '-')} of a core in its busiest process, "
-               f"{percent.get(('', bottleneck.GENERATOR_HOST), '-')} of this host's CPUs")
+    click.echo(
+        f"Load generator: {percent.get(('', bottleneck.GENERATOR), '-')} of a core in its busiest process, "
+        f"{percent.get(('', bottleneck.GENERATOR_HOST), '-')} of this host's CPUs"
+    )
     if process := found["busiest_process"]:
         kind = "the node process" if process["kind"] == bottleneck.NODE else "a worker"
         role = " (the leader)" if process["is_leader"] else ""
         per_file = f", {process['cpu_ms_per_file']:.2f} ms of CPU per file" if process["cpu_ms_per_file"] else ""
-        click.echo(f"Busiest process: {kind} of {process['member']}{role}, {process['utilization']:.0%} of a core"
-                   f"{per_file}")
+        click.echo(
+            f"Busiest process: {kind} of {process['member']}{role}, {process['utilization']:.0%} of a core{per_file}"
+        )
     click.echo(f"Bottleneck: {found['bottleneck']['text']}")
 
 
@@ -186,16 +256,27 @@ def _rows(found: dict[str, Any]) -> dict[str, float]:
     cpu = {"CPU s/GB": float(found["cpu_s_per_gb"])} if "cpu_s_per_gb" in found else {}
     if per_file_ms := (found.get("busiest_process") or {}).get("cpu_ms_per_file"):
         cpu["busiest process, CPU ms/file"] = float(per_file_ms)
-    return {"MB/s up": float(found["up_mb_s"]), "MB/s down": float(found["down_mb_s"]),
-            "uploads/s": float(found["puts_s"]), "downloads/s": float(found["gets_s"]), **cpu,
-            **{f"{name}, {part} ms": float(row[part]) for name, row in found["latency_ms"].items()
-               for part in ("p50", "p99")}}
+    return {
+        "MB/s up": float(found["up_mb_s"]),
+        "MB/s down": float(found["down_mb_s"]),
+        "uploads/s": float(found["puts_s"]),
+        "downloads/s": float(found["gets_s"]),
+        **cpu,
+        **{
+            f"{name}, {part} ms": float(row[part])
+            for name, row in found["latency_ms"].items()
+            for part in ("p50", "p99")
+        },
+    }
 
 
 def _compare(one: dict[str, Any], other: dict[str, Any], output: str) -> None:
     before, after = _rows(one), _rows(other)
-    rows = [(name, before[name], after[name], round(after[name] / before[name], 2) if before[name] else None)
-            for name in before if name in after]
+    rows = [
+        (name, before[name], after[name], round(after[name] / before[name], 2) if before[name] else None)
+        for name in before
+        if name in after
+    ]
     if output == "json":
         print_json([{"name": name, "a": a, "b": b, "ratio": ratio} for name, a, b, ratio in rows])
         return

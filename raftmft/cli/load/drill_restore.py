@@ -26,8 +26,10 @@ def try_restore(target: Target, files: Mapping[str, int], options: Sequence[str]
         run("backup", "verify", str(backup))
         note(f"a backup as of entry {made['index']} was created and verified")
         with scratch_node(folder, [str(backup), *(options or ["--new-host-key"])]) as node:
-            note(f"the backup was restored {'with the key export' if options else 'without a key export or secrets'}, "
-                 "and the restored cluster is paused")
+            note(
+                f"the backup was restored {'with the key export' if options else 'without a key export or secrets'}, "
+                "and the restored cluster is paused"
+            )
             scratch = replace(target, client=node.client, known_hosts=folder / "known_hosts", addresses=[node.address])
             write_known_hosts(scratch)
             missing = asyncio.run(_missing(scratch, files))

@@ -48,8 +48,9 @@ def utc_now() -> str:
 class Drill:
     """One drill. `turn` counts the drills of this kind, and `tell` reports progress."""
 
-    def __init__(self, target: Target, kind: str, turn: int, settings: DrillSettings,
-                 tell: Callable[[str], None]) -> None:
+    def __init__(
+        self, target: Target, kind: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
+    ) -> None:
         self._target, self._kind, self._turn, self._settings, self._tell = target, kind, turn, settings, tell
         self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", settings.rate)
         self._events: list[dict[str, Any]] = []
@@ -75,8 +76,13 @@ class Drill:
         except (RaftmftError, TimeoutError) as error:
             errors.append(f"the files could not be read back: {str(error) or 'no answer in time'}")
         lost, torn = damage or ([], [])
-        return {"kind": self._kind, "began": began, "events": self._events, "read_back": damage is not None,
-                **judge(self._kind, self._traffic.record, lost, torn, errors, self._settings.max_gap_s)}
+        return {
+            "kind": self._kind,
+            "began": began,
+            "events": self._events,
+            "read_back": damage is not None,
+            **judge(self._kind, self._traffic.record, lost, torn, errors, self._settings.max_gap_s),
+        }
 
     def _act(self) -> None:
         status = self._target.client.get("/api/v1/status")

@@ -40,9 +40,17 @@ def scratch_node(folder: Path, restore_options: Sequence[str]) -> Iterator[Scrat
     The node is paused like every restored cluster, so it runs no rules, and sends nothing to syslog or backup targets.
     """
     data_dir, log, ports = folder / "data", folder / "node.log", free_ports(len(PORT_OPTIONS))
-    restored = json.loads(run(
-        "restore", *restore_options, f"--data-dir={data_dir}", f"--advertise={loopback()}", f"--listen={loopback()}",
-        *(f"{option}={port}" for option, port in zip(PORT_OPTIONS, ports, strict=True)), "--output=json"))
+    restored = json.loads(
+        run(
+            "restore",
+            *restore_options,
+            f"--data-dir={data_dir}",
+            f"--advertise={loopback()}",
+            f"--listen={loopback()}",
+            *(f"{option}={port}" for option, port in zip(PORT_OPTIONS, ports, strict=True)),
+            "--output=json",
+        )
+    )
     command = [*RAFTMFT, "node", f"--data-dir={data_dir}"]
     with open(log, "wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as node:
         try:

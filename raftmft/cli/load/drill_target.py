@@ -56,9 +56,23 @@ class TargetDrill:
         """Returns the drill's section of the report. Figures that it could not determine are None."""
         require_ssh()
         report: dict[str, Any] = {
-            "source": str(self.location), "read_percent": self.percent, "reasons": [],
-            **dict.fromkeys(("cluster", "snapshot", "snapshot_time", "age_s", "serving_after_s", "files", "file_bytes",
-                             "missing_chunks", "read"))}
+            "source": str(self.location),
+            "read_percent": self.percent,
+            "reasons": [],
+            **dict.fromkeys(
+                (
+                    "cluster",
+                    "snapshot",
+                    "snapshot_time",
+                    "age_s",
+                    "serving_after_s",
+                    "files",
+                    "file_bytes",
+                    "missing_chunks",
+                    "read",
+                )
+            ),
+        }
         try:
             with tempfile.TemporaryDirectory(prefix="raftmft-") as name:
                 self._restore_and_read(Path(name), report, tell)
@@ -72,20 +86,28 @@ class TargetDrill:
         as_this_user = [f"--command-user={os.geteuid()}"] if self.location.issue else []
         with scratch_node(folder, [*self._reaching(), *as_this_user, "--on-demand", "--incomplete"]) as node:
             restored = node.restored
-            report |= {"serving_after_s": round(time.monotonic() - began, 1), "snapshot_time": restored["time"],
-                       "age_s": max(0, int(now_s - datetime.fromisoformat(restored["time"]).timestamp())),
-                       **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes",
-                                                         "missing_chunks")}}
+            report |= {
+                "serving_after_s": round(time.monotonic() - began, 1),
+                "snapshot_time": restored["time"],
+                "age_s": max(0, int(now_s - datetime.fromisoformat(restored["time"]).timestamp())),
+                **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes", "missing_chunks")},
+            }
             if missing := restored["missing_chunks"]:
-                report["reasons"].append(f"the target lacks {counted(missing, 'chunk')} of snapshot "
-                                         f"{restored['snapshot']}; run raftmft backup verify, and then a new backup")
+                report["reasons"].append(
+                    f"the target lacks {counted(missing, 'chunk')} of snapshot "
+                    f"{restored['snapshot']}; run raftmft backup verify, and then a new backup"
+                )
             with closing(open_reader(str(DataDir(node.data_dir).state))) as state:
                 sample = Sample(state, self.percent)
                 _check_space(node, sample)
                 found = asyncio.run(read_back(sample, _prepare_logins(node, folder), tell))
             report["reasons"] += found.failures
-            report["read"] = {"files": found.files, "bytes": found.size, "largest_bytes": found.largest,
-                              "without_digest": found.without_digest}
+            report["read"] = {
+                "files": found.files,
+                "bytes": found.size,
+                "largest_bytes": found.largest,
+                "without_digest": found.without_digest,
+            }
 
 
 def summary(report: dict[str, Any]) -> list[str]:
@@ -93,12 +115,17 @@ def summary(report: dict[str, Any]) -> list[str]:
     lines = [f"restore from {report['source']}: {'passed' if report['passed'] else 'FAILED'}"]
     if report["snapshot"] is not None:
         age = duration_text(report["age_s"]) if report["age_s"] else "under a second"
-        lines += [f"recovery point: {report['snapshot_time']} ({age} old), snapshot {report['snapshot']}",
-                  f"time until serving: {report['serving_after_s']:.1f} s"]
+        lines += [
+            f"recovery point: {report['snapshot_time']} ({age} old), snapshot {report['snapshot']}",
+            f"time until serving: {report['serving_after_s']:.1f} s",
+        ]
     if (read := report["read"]) is not None:
-        lines.append(f"read back intact: {read['files']} of {counted(report['files'], 'file')}, "
-                     f"{size_text(read['bytes'])} of {size_text(report['file_bytes'])}"
-                     + f"; {read['without_digest']} without a recorded digest" * bool(read["without_digest"]))
+        lines.append(
+            f"read back intact: {read['files']} of {counted(report['files'], 'file')}, "
+            f"{size_text(read['bytes'])} of {size_text(report['file_bytes'])}"
+            + f"; {read['without_digest']} without a recorded digest"
+            * bool(read["without_digest"])
+        )
     return [*lines, *report["reasons"]]
 
 
@@ -106,15 +133,18 @@ def _check_space(node: Scratch, sample: Sample) -> None:
     """The scratch node keeps what it has read."""
     free = node.client.get("/api/v1/status")["room_bytes"]
     if sample.size > free:
-        raise RaftmftError(f"the sample has {size_text(sample.size)}, but {node.data_dir.parents[1]} has space for "
-                           f"only {size_text(free)}; set TMPDIR to a larger disk, or give a smaller --read-data")
+        raise RaftmftError(
+            f"the sample has {size_text(sample.size)}, but {node.data_dir.parents[1]} has space for "
+            f"only {size_text(free)}; set TMPDIR to a larger disk, or give a smaller --read-data"
+        )
 
 
 def _prepare_logins(node: Scratch, folder: Path) -> Callable[[Tree], list[str]]:
     """Returns a function that lets the drill's key read a tree, and returns the ssh command line for that."""
     private, public = make_ssh_key()
-    target = Target(node.client, f"drill-{secrets.token_hex(4)}", folder / "key", folder / "known_hosts",
-                    [node.address])
+    target = Target(
+        node.client, f"drill-{secrets.token_hex(4)}", folder / "key", folder / "known_hosts", [node.address]
+    )
     target.key.touch(0o600)
     target.key.write_bytes(private)
     write_known_hosts(target)

@@ -50,8 +50,9 @@ class Target:
 
 
 @contextmanager
-def found_or_started(client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None,
-                     key: str | None = None) -> Iterator[Target]:
+def found_or_started(
+    client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None, key: str | None = None
+) -> Iterator[Target]:
     """Yields the client's cluster, or a temporary one of `dev_nodes`. Without `user`, creates a temporary user."""
     require_ssh()
     with tempfile.TemporaryDirectory(prefix=f"raftmft-{purpose}-") as name:
@@ -79,8 +80,10 @@ def _find_nss_wrapper() -> Path:
     for folder in ("lib/*", "lib64", "lib"):
         if found := next(Path("/usr").glob(f"{folder}/{NSS_WRAPPER}"), None):
             return found
-    raise ConfigError(f"ssh cannot run as user {os.getuid()}, who is not in /etc/passwd; add that user, or install "
-                      "nss_wrapper (on Debian, libnss-wrapper)")
+    raise ConfigError(
+        f"ssh cannot run as user {os.getuid()}, who is not in /etc/passwd; add that user, or install "
+        "nss_wrapper (on Debian, libnss-wrapper)"
+    )
 
 
 def _with_local_user(folder: Path) -> list[str]:
@@ -96,18 +99,39 @@ def _with_local_user(folder: Path) -> list[str]:
 def write_known_hosts(target: Target) -> None:
     """Writes the cluster's host keys to the target's known_hosts file."""
     lines = [row["line"] for row in target.client.get("/api/v1/hostkeys")["host_keys"] if row["state"] != PREVIOUS]
-    target.known_hosts.write_text("".join(
-        f"[{host}]:{port},{host} {line}\n" for host, port in target.addresses for line in lines))
+    target.known_hosts.write_text(
+        "".join(f"[{host}]:{port},{host} {line}\n" for host, port in target.addresses for line in lines)
+    )
 
 
 def _ssh(target: Target, address: tuple[str, int], cipher: str | None) -> list[str]:
     host, port = address
-    options = {"BatchMode": "yes", "IdentitiesOnly": "yes", "StrictHostKeyChecking": "yes",
-               "UserKnownHostsFile": f'"{target.known_hosts}"', "GlobalKnownHostsFile": "/dev/null",
-               "LogLevel": "ERROR", "ConnectTimeout": "10"}
-    return ["ssh", "-F", "/dev/null", "-i", str(target.key), "-l", target.user, "-p", str(port),
-            *(word for name, value in options.items() for word in ("-o", f"{name}={value}")),
-            *(("-c", cipher) if cipher else ()), "-s", "--", host, "sftp"]
+    options = {
+        "BatchMode": "yes",
+        "IdentitiesOnly": "yes",
+        "StrictHostKeyChecking": "yes",
+        "UserKnownHostsFile": f'"{target.known_hosts}"',
+        "GlobalKnownHostsFile": "/dev/null",
+        "LogLevel": "ERROR",
+        "ConnectTimeout": "10",
+    }
+    return [
+        "ssh",
+        "-F",
+        "/dev/null",
+        "-i",
+        str(target.key),
+        "-l",
+        target.user,
+        "-p",
+        str(port),
+        *(word for name, value in options.items() for word in ("-o", f"{name}={value}")),
+        *(("-c", cipher) if cipher else ()),
+        "-s",
+        "--",
+        host,
+        "sftp",
+    ]
 
 
 @contextmanager
@@ -115,12 +139,20 @@ def _running(client: Client | None, folder: Path, purpose: str, user: str | None
     """Yields a cluster that is already running."""
     if client is None:
         raise click.UsageError("no cluster specified; give --data-dir or --admin of a running node, or --dev 3.")
-    addresses = [(str(member["host"]), int(member["sftp_port"])) for member in client.get("/api/v1/members")["members"]
-                 if member["mode"] in SERVING]
+    addresses = [
+        (str(member["host"]), int(member["sftp_port"]))
+        for member in client.get("/api/v1/members")["members"]
+        if member["mode"] in SERVING
+    ]
     if not addresses:
         raise RaftmftError("no member accepts sessions; see raftmft status")
-    target = Target(client, user or f"{purpose}-{secrets.token_hex(4)}", Path(key or folder / "key").absolute(),
-                    folder / "known_hosts", addresses)
+    target = Target(
+        client,
+        user or f"{purpose}-{secrets.token_hex(4)}",
+        Path(key or folder / "key").absolute(),
+        folder / "known_hosts",
+        addresses,
+    )
     write_known_hosts(target)
     if key is not None:
         yield target
@@ -146,8 +178,12 @@ def _dev(folder: Path, nodes: int) -> Iterator[Target]:
     """Runs a local cluster for the duration of the block."""
     about = folder / "cluster" / "cluster.json"
     with open(folder / "dev.log", "wb") as log:
-        process = subprocess.Popen(python_command("-m", "raftmft", "dev", "--nodes", str(nodes), "--dir",
-                                                  str(about.parent)), stdout=log, stderr=log, start_new_session=True)
+        process = subprocess.Popen(
+            python_command("-m", "raftmft", "dev", "--nodes", str(nodes), "--dir", str(about.parent)),
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
     try:
         with progress(f"starting {nodes} nodes"):
             deadline = time.monotonic() + start_limit_s(nodes) + DEV_GRACE_S
@@ -157,10 +193,14 @@ def _dev(folder: Path, nodes: int) -> Iterator[Target]:
                     raise RaftmftError(f"the cluster did not start: {said[-1] if said else 'it printed no error'}")
                 time.sleep(0.05)
         table = json.loads(about.read_text())
-        yield Target(Client(table["nodes"][0]["data_dir"], None), table["users"][0]["name"],
-                     Path(table["users"][0]["key"]), Path(table["known_hosts"]),
-                     [address_of(node["sftp"]) for node in table["nodes"]],
-                     [node["pid"] for node in table["nodes"]])
+        yield Target(
+            Client(table["nodes"][0]["data_dir"], None),
+            table["users"][0]["name"],
+            Path(table["users"][0]["key"]),
+            Path(table["known_hosts"]),
+            [address_of(node["sftp"]) for node in table["nodes"]],
+            [node["pid"] for node in table["nodes"]],
+        )
     finally:
         process.terminate()
         process.wait()

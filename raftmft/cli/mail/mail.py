@@ -27,14 +27,23 @@ def mail() -> None:
     """
 
 
-@mail.command("set", epilog="Example: raftmft mail set --server smtp.example.com --from files@example.com --user files "
-                            "--password-file password.txt")
+@mail.command(
+    "set",
+    epilog="Example: raftmft mail set --server smtp.example.com --from files@example.com --user files "
+    "--password-file password.txt",
+)
 @click.option("--server", metavar="HOST[:PORT]", help="The SMTP server.")
 @click.option("--from", "sender", metavar="ADDRESS", help="The sender's address.")
-@click.option("--tls", type=click.Choice(["starttls", "implicit", "no"]),
-              help="The encryption: starttls (port 587, the default), implicit (465) or no (25).")
-@click.option("--ca-file", type=click.Path(),
-              help="PEM file with the only CAs to trust, or 'none' to trust those of the system again.")
+@click.option(
+    "--tls",
+    type=click.Choice(["starttls", "implicit", "no"]),
+    help="The encryption: starttls (port 587, the default), implicit (465) or no (25).",
+)
+@click.option(
+    "--ca-file",
+    type=click.Path(),
+    help="PEM file with the only CAs to trust, or 'none' to trust those of the system again.",
+)
 @click.option("--user", help="The user for the login. With OAuth, the default is the sender's address.")
 @click.option("--password-file", type=click.Path(), help="File that contains the password, or - for standard input.")
 @click.option("--tenant", help="OAuth with Microsoft 365: the ID or domain of the tenant.")
@@ -92,14 +101,19 @@ def _print(output: str, value: dict[str, Any]) -> None:
     lines = ["no mail server; see raftmft mail set --help"]
     if server is not None:
         encryption = {"starttls": "STARTTLS", "implicit": "implicit TLS", "no": "unencrypted"}[server["tls"]]
-        lines = [f"server: {server['server']} ({encryption}{', own CA' if server['ca'] else ''})",
-                 f"from: {server['from']}", f"login: {_login(server)}",
-                 f"public URL: {value['public_url'] or 'not set'}"]
+        lines = [
+            f"server: {server['server']} ({encryption}{', own CA' if server['ca'] else ''})",
+            f"from: {server['from']}",
+            f"login: {_login(server)}",
+            f"public URL: {value['public_url'] or 'not set'}",
+        ]
     if value["link_rule"]:
         lines.append(f"links use the mail action of the rule {value['link_rule']} (option links.mail_rule)")
     hint = "; see raftmft event list --rule :mail" if counts["waiting"] or counts["failed"] else ""
-    lines.append(f"messages: {counts['done']} accepted by the mail server, {counts['waiting']} waiting, "
-                 f"{counts['failed']} failed{hint}")
+    lines.append(
+        f"messages: {counts['done']} accepted by the mail server, {counts['waiting']} waiting, "
+        f"{counts['failed']} failed{hint}"
+    )
     say(output, value, "\n".join(map(one_line, lines)))
     print_warnings(value["problems"])
 

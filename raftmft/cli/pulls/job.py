@@ -20,43 +20,89 @@ from raftmft.text.schedules import FORMS
 SKIP_LIMIT_S = DRY_RUN_LIMIT_S + 300
 _options = combined(
     click.option("--connection", metavar="NAME", help="The partner's server; see 'raftmft connection list'."),
-    click.option("--from", "--path", "from", metavar="DIRECTORY",
-                 help="The directory on that server. A relative path begins at the connection's directory.  "
-                      "[default: .]"),
-    click.option("--names", "--pattern", metavar="PATTERNS",
-                 help="The file names, such as '*.xml,!test*' (! excludes files, but not directories). Temporary "
-                      "names are never taken.  [default: any name]"),
-    click.option("--exclude", multiple=True, metavar="PATTERN",
-                 help="Leave out the files and whole directories with this name or path, such as archive, '.*' or "
-                      "/eu/old. Repeat it for several. It replaces the list; 'none' clears it."),
-    click.option("--recursive/--no-recursive", default=None,
-                 help="Whether to take the files of subdirectories too.  [default: no]"),
-    click.option("--user", metavar="NAME",
-                 help="The user whose uploads the files become. That user's rights, quota and rules apply."),
+    click.option(
+        "--from",
+        "--path",
+        "from",
+        metavar="DIRECTORY",
+        help="The directory on that server. A relative path begins at the connection's directory.  [default: .]",
+    ),
+    click.option(
+        "--names",
+        "--pattern",
+        metavar="PATTERNS",
+        help="The file names, such as '*.xml,!test*' (! excludes files, but not directories). Temporary "
+        "names are never taken.  [default: any name]",
+    ),
+    click.option(
+        "--exclude",
+        multiple=True,
+        metavar="PATTERN",
+        help="Leave out the files and whole directories with this name or path, such as archive, '.*' or "
+        "/eu/old. Repeat it for several. It replaces the list; 'none' clears it.",
+    ),
+    click.option(
+        "--recursive/--no-recursive",
+        default=None,
+        help="Whether to take the files of subdirectories too.  [default: no]",
+    ),
+    click.option(
+        "--user",
+        metavar="NAME",
+        help="The user whose uploads the files become. That user's rights, quota and rules apply.",
+    ),
     click.option("--to", metavar="DIRECTORY", help="The target directory, as that user sees it.  [default: /]"),
-    click.option("--every", metavar="DURATION",
-                 help="Run at this interval, such as 5m. Short for --schedule 'every 5m'."),
-    click.option("--schedule", metavar="WHEN",
-                 help=f"When to run: {FORMS}; 'none' to run only with 'raftmft job run'."),
-    click.option("--stable-for", "stable_for_s", type=Period(), metavar="DURATION",
-                 help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]"),
-    click.option("--marker", metavar="NAME",
-                 help="Take a file only once this file exists beside it, such as '{{name}}.done' or '{{stem}}.ok'; "
-                      "'none' for no marker."),
-    click.option("--max-wait", "max_wait_s", type=Period(), metavar="DURATION",
-                 help="Report a file that is still not ready after this time; 'none' for no limit.  [default: 6h]"),
-    click.option("--after", type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
-                 help="What to do with the remote file once it is stored here.  [default: keep]"),
+    click.option(
+        "--every", metavar="DURATION", help="Run at this interval, such as 5m. Short for --schedule 'every 5m'."
+    ),
+    click.option(
+        "--schedule", metavar="WHEN", help=f"When to run: {FORMS}; 'none' to run only with 'raftmft job run'."
+    ),
+    click.option(
+        "--stable-for",
+        "stable_for_s",
+        type=Period(),
+        metavar="DURATION",
+        help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]",
+    ),
+    click.option(
+        "--marker",
+        metavar="NAME",
+        help="Take a file only once this file exists beside it, such as '{{name}}.done' or '{{stem}}.ok'; "
+        "'none' for no marker.",
+    ),
+    click.option(
+        "--max-wait",
+        "max_wait_s",
+        type=Period(),
+        metavar="DURATION",
+        help="Report a file that is still not ready after this time; 'none' for no limit.  [default: 6h]",
+    ),
+    click.option(
+        "--after",
+        type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
+        help="What to do with the remote file once it is stored here.  [default: keep]",
+    ),
     click.option("--move-to", metavar="DIRECTORY", help="With --after move: the directory on the partner's server."),
-    click.option("--former-archive", "former_archives", multiple=True, metavar="DIRECTORY",
-                 help="An earlier --move-to, which a recursive job does not enter. Changing --move-to adds one. Repeat "
-                      "it for several. It replaces the list; 'none' clears it."),
-    click.option("--if-exists", type=click.Choice(["rename", "replace", "skip"], case_sensitive=False),
-                 help="What to do if the target directory has a file of that name. rename keeps both.  "
-                      "[default: rename]"),
-    click.option("--if-unchanged", type=click.Choice(["skip", "take"], case_sensitive=False),
-                 help="What to do if a taken file gets a new time or path on the server, but keeps its content.  "
-                      "[default: skip]"),
+    click.option(
+        "--former-archive",
+        "former_archives",
+        multiple=True,
+        metavar="DIRECTORY",
+        help="An earlier --move-to, which a recursive job does not enter. Changing --move-to adds one. Repeat "
+        "it for several. It replaces the list; 'none' clears it.",
+    ),
+    click.option(
+        "--if-exists",
+        type=click.Choice(["rename", "replace", "skip"], case_sensitive=False),
+        help="What to do if the target directory has a file of that name. rename keeps both.  [default: rename]",
+    ),
+    click.option(
+        "--if-unchanged",
+        type=click.Choice(["skip", "take"], case_sensitive=False),
+        help="What to do if a taken file gets a new time or path on the server, but keeps its content.  "
+        "[default: skip]",
+    ),
     click.option("--enabled/--disabled", default=None, help="Whether the job runs on its schedule."),
 )
 
@@ -71,8 +117,10 @@ def job() -> None:
     """
 
 
-@job.command(epilog="Example: raftmft job add statements --connection bank --from out --names '*.xml' --user acme "
-                    "--to /statements --every 5m --after delete")
+@job.command(
+    epilog="Example: raftmft job add statements --connection bank --from out --names '*.xml' --user acme "
+    "--to /statements --every 5m --after delete"
+)
 @click.argument("name")
 @_options
 @click.option("--skip-existing", is_flag=True, help="Never take the files that are on the server now.")
@@ -141,10 +189,20 @@ def list_jobs(client: Client, output: str, user: str | None) -> None:
     if not jobs:
         click.echo(f"{'This user has' if user else 'There are'} no pull jobs; add one with raftmft job add.")
         return
-    print_table(("name", "state", "last run", "next run", "connection", "result"), [
-        (one["name"], one["state"], second(one["last_run"] and one["last_run"]["began"]),
-         "running" if one["running"] else second(one["next_run"]), one["connection"],
-         one["last_run"] and one["last_run"]["text"]) for one in jobs])
+    print_table(
+        ("name", "state", "last run", "next run", "connection", "result"),
+        [
+            (
+                one["name"],
+                one["state"],
+                second(one["last_run"] and one["last_run"]["began"]),
+                "running" if one["running"] else second(one["next_run"]),
+                one["connection"],
+                one["last_run"] and one["last_run"]["text"],
+            )
+            for one in jobs
+        ],
+    )
     print_problems("job", "cannot run", *jobs)
 
 
@@ -155,20 +213,30 @@ def show(client: Client, output: str, name: str) -> None:
     one = client.get(route_of(name))
     exit_if_json(output, one)
     last, running = one["last_run"], one["running"]
-    print_terms({
-        "name": one["name"], "state": one["state"], "connection": one["connection"],
-        "from": (one["from"] or ".") + ", with subdirectories" * one["recursive"], "names": one["names"],
-        "exclude": ", ".join(one.get("exclude", ())) or "none",
-        "user": one["user"], "to": one["to"] + (one["location"] and f" ({one['location']})"),
-        "schedule": one["schedule"] or "none", "takes_a_file": _readiness(one),
-        "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
-        **({"former_archives": ", ".join(one["former_archives"])} if one.get("former_archives") else {}),
-        "if_exists": one["if_exists"], "if_unchanged": one.get("if_unchanged", "take"),  # as an older node does
-        "max_wait": duration_text(one["max_wait_s"]) if one.get("max_wait_s") else "none",
-        "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
-        "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
-        "last_success": second(one["last_success"]), "next_run": second(one["next_run"]),
-        "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}"})
+    print_terms(
+        {
+            "name": one["name"],
+            "state": one["state"],
+            "connection": one["connection"],
+            "from": (one["from"] or ".") + ", with subdirectories" * one["recursive"],
+            "names": one["names"],
+            "exclude": ", ".join(one.get("exclude", ())) or "none",
+            "user": one["user"],
+            "to": one["to"] + (one["location"] and f" ({one['location']})"),
+            "schedule": one["schedule"] or "none",
+            "takes_a_file": _readiness(one),
+            "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
+            **({"former_archives": ", ".join(one["former_archives"])} if one.get("former_archives") else {}),
+            "if_exists": one["if_exists"],
+            "if_unchanged": one.get("if_unchanged", "take"),  # as an older node does
+            "max_wait": duration_text(one["max_wait_s"]) if one.get("max_wait_s") else "none",
+            "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
+            "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
+            "last_success": second(one["last_success"]),
+            "next_run": second(one["next_run"]),
+            "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}",
+        }
+    )
     if last:
         print_failures(last)
     if one.get("lost_files"):

@@ -32,8 +32,14 @@ PATIENCE_S = 30.0
 DRY_RUN_LIMIT_S = 150.0
 MAX_STARTS = 5
 """How often the command waits for a run that has started before its own."""
-_PLANNED = {"wait": "not ready yet", "remove": "to remove from the server", "done": "taken earlier", "skip": "to skip",
-            "problem": "with problems", "ignore": "ignored"}
+_PLANNED = {
+    "wait": "not ready yet",
+    "remove": "to remove from the server",
+    "done": "taken earlier",
+    "skip": "to skip",
+    "problem": "with problems",
+    "ignore": "ignored",
+}
 Run = dict[str, Any]
 
 
@@ -54,16 +60,23 @@ def print_failures(run: Run) -> None:
 
 def loss_text(name: str, count: int) -> str:
     """Returns a line about a job's lost files."""
-    return (f"{counted(count, 'file')} left the server without being stored; see raftmft job files {name} --state "
-            f"lost, contact the partner, and run raftmft job acknowledge {name}")
+    return (
+        f"{counted(count, 'file')} left the server without being stored; see raftmft job files {name} --state "
+        f"lost, contact the partner, and run raftmft job acknowledge {name}"
+    )
 
 
 @click.command("run", cls=NodeCommand, epilog="Example: raftmft job run statements --dry-run")
 @click.argument("name")
-@click.option("--dry-run", is_flag=True,
-              help="Only list the remote files, and what a run would do with each of them and why.")
-@click.option("--limit", type=click.IntRange(1, 10_000), metavar="N",
-              help="With --dry-run: the maximum number of files to list.  [default: 1000]")
+@click.option(
+    "--dry-run", is_flag=True, help="Only list the remote files, and what a run would do with each of them and why."
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    metavar="N",
+    help="With --dry-run: the maximum number of files to list.  [default: 1000]",
+)
 @click.option("--no-wait", is_flag=True, help="Return as soon as the run has started.")
 def run_job(client: Client, output: str, name: str, dry_run: bool, limit: int | None, no_wait: bool) -> None:
     """Run the pull job NAME now, and wait for the result.
@@ -116,8 +129,9 @@ def _followed(client: Client, name: str, run: Run) -> Run:
                 raise
             except RaftmftError as error:
                 if time.monotonic() - answered_s > PATIENCE_S:
-                    raise type(error)(f"run {run['id']} continues (see raftmft job runs {name} on another member), "
-                                      f"but {error}") from None
+                    raise type(error)(
+                        f"run {run['id']} continues (see raftmft job runs {name} on another member), but {error}"
+                    ) from None
                 time.sleep(POLL_MS / 1000)
     return run
 
@@ -140,15 +154,24 @@ def _report(output: str, name: str, run: Run) -> None:
 
 def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
     with progress(f"job {name}: listing the remote files"):
-        plan = client.call("POST", f"{route_of(name)}/dry-run" + (f"?limit={limit}" if limit else ""),
-                           timeout_s=DRY_RUN_LIMIT_S)
+        plan = client.call(
+            "POST", f"{route_of(name)}/dry-run" + (f"?limit={limit}" if limit else ""), timeout_s=DRY_RUN_LIMIT_S
+        )
     exit_if_json(output, plan)
     files, counts = plan["files"], plan["counts"]
     if files:
-        print_table(("action", "size", "remote file", "detail"), [
-            (file["action"], "" if file["size"] is None else size_text(file["size"]), file["path"],
-             "; ".join(filter(None, [file["action"] == "take" and f"to {file['target']}", file["reason"]])))
-            for file in files])
+        print_table(
+            ("action", "size", "remote file", "detail"),
+            [
+                (
+                    file["action"],
+                    "" if file["size"] is None else size_text(file["size"]),
+                    file["path"],
+                    "; ".join(filter(None, [file["action"] == "take" and f"to {file['target']}", file["reason"]])),
+                )
+                for file in files
+            ],
+        )
     if unlisted := sum(counts.values()) - len(files):
         click.echo(f"({unlisted} more; raise --limit to list them)")
     others = [f"{counts[action]} {words}" for action, words in _PLANNED.items() if counts[action]]
@@ -179,9 +202,20 @@ def runs(client: Client, output: str, name: str) -> None:
     if not found:
         click.echo(f"The job {name} has not run yet; start it with raftmft job run {name}.")
     else:
-        print_table(("run", "began", "state", "by", "member", "result"), [
-            (run["id"], second(run["began"]), run["state"], run["actor"] or "schedule", run["member"],
-             run["text"] + f" ({run['repeats'] + 1} runs)" * bool(run["repeats"])) for run in found])
+        print_table(
+            ("run", "began", "state", "by", "member", "result"),
+            [
+                (
+                    run["id"],
+                    second(run["began"]),
+                    run["state"],
+                    run["actor"] or "schedule",
+                    run["member"],
+                    run["text"] + f" ({run['repeats'] + 1} runs)" * bool(run["repeats"]),
+                )
+                for run in found
+            ],
+        )
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft job files statements --state failed")
@@ -189,23 +223,43 @@ def runs(client: Client, output: str, name: str) -> None:
 @click.argument("path", required=False)
 @click.option("--state", type=click.Choice(STATES), help="Only files in this state.")
 @click.option("--before", type=click.IntRange(min=1), metavar="ID", help="Only records older than this one.")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
-              help="Maximum number of files to list.")
+@click.option(
+    "--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="Maximum number of files to list."
+)
 def files(client: Client, output: str, name: str, **query: Any) -> None:
     """List the remote files that a pull job has handled.
 
     NAME is the job. With PATH, only the versions of that remote file are listed. The newest come first.
     """
     value = client.get(f"{route_of(name)}/files", **query)
-    print_list(output, value["files"], ("id", "time", "state", "size", "remote file", "detail"), lambda file: (
-        file["id"], second(file["time"]), file["state"], size_text(file["size"]), file["path"], _detail(file)))
+    print_list(
+        output,
+        value["files"],
+        ("id", "time", "state", "size", "remote file", "detail"),
+        lambda file: (
+            file["id"],
+            second(file["time"]),
+            file["state"],
+            size_text(file["size"]),
+            file["path"],
+            _detail(file),
+        ),
+    )
     if value["more"]:
         click.echo(f"there are more: add --before {value['files'][-1]['id']}", err=True)
 
 
 def _detail(file: dict[str, Any]) -> str:
-    return "; ".join(filter(None, [file["target"] and f"stored as {file['target']}", file["detail"],
-                                   file["retry"] and f"no scheduled retry before {second(file['retry'])}"]))
+    return "; ".join(
+        filter(
+            None,
+            [
+                file["target"] and f"stored as {file['target']}",
+                file["detail"],
+                file["retry"] and f"no scheduled retry before {second(file['retry'])}",
+            ],
+        )
+    )
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft job forget statements out/2027-03-01.xml")
@@ -232,8 +286,13 @@ def acknowledge(client: Client, output: str, name: str, path: str | None) -> Non
     'raftmft job files NAME --state lost'.
     """
     value = client.call("POST", f"{route_of(name)}/acknowledge", {} if path is None else {"path": path})
-    say(output, value, f"{counted(value['files'], 'lost file')} of job {name} acknowledged" if value["files"] else
-        f"job {name} has no lost files")
+    say(
+        output,
+        value,
+        f"{counted(value['files'], 'lost file')} of job {name} acknowledged"
+        if value["files"]
+        else f"job {name} has no lost files",
+    )
 
 
 COMMANDS = (run_job, cancel, runs, files, forget, acknowledge)

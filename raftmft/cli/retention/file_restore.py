@@ -16,11 +16,16 @@ from raftmft.errors import NodeUnreachable, OutcomeUnknown, RaftmftError
 from raftmft.text.display import counted, one_line
 
 ROUTE = "/api/v1/file/restores"
-_WORDS = {"create": ("to create", "created"), "replace": ("to replace", "replaced"),
-          "attributes": ("to get their mode or time back", "with their mode or time restored"),
-          "repair": ("to repair", "repaired"), "remove": ("to remove", "removed"),
-          "unchanged": ("unchanged", "unchanged"), "leave": ("newer to leave in place", "newer left in place"),
-          "problems": ("that cannot be restored", "not restored")}
+_WORDS = {
+    "create": ("to create", "created"),
+    "replace": ("to replace", "replaced"),
+    "attributes": ("to get their mode or time back", "with their mode or time restored"),
+    "repair": ("to repair", "repaired"),
+    "remove": ("to remove", "removed"),
+    "unchanged": ("unchanged", "unchanged"),
+    "leave": ("newer to leave in place", "newer left in place"),
+    "problems": ("that cannot be restored", "not restored"),
+}
 """The counts of a restore, as they are worded before and after it."""
 _REPEAT = "run the same command again to do the rest"
 
@@ -43,8 +48,9 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
     except NotFound as error:
         if ROUTE not in str(error):
             raise
-        raise RaftmftError("this node runs an older version that cannot restore to a point in time; upgrade all "
-                           "members first") from None
+        raise RaftmftError(
+            "this node runs an older version that cannot restore to a point in time; upgrade all members first"
+        ) from None
     route = f"{ROUTE}/{restore['id']}"
     try:
         restore = _follow(client, restore)
@@ -60,8 +66,9 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
     except NodeUnreachable as error:
         raise NodeUnreachable(f"{error} The restore may be incomplete; {_REPEAT}, on any node") from None
     except OutcomeUnknown:
-        raise OutcomeUnknown(f"the node at {client.where} stopped responding, so the restore may be incomplete; "
-                             f"{_REPEAT}, on any node") from None
+        raise OutcomeUnknown(
+            f"the node at {client.where} stopped responding, so the restore may be incomplete; {_REPEAT}, on any node"
+        ) from None
     finally:
         with suppress(RaftmftError):
             client.call("DELETE", route)
@@ -122,8 +129,14 @@ def _line(step: dict[str, Any]) -> str:
     path = step["path"] + ("/" if step["kind"] == "dir" else "")
     if step["problem"]:
         return f"{'problem':11}{path}: {step['problem']}"
-    remarks = [text for key, text in (("permanent", " (what is there cannot be recovered)"),
-                                      ("inspected", " (if inspection accepts it)")) if step[key]]
+    remarks = [
+        text
+        for key, text in (
+            ("permanent", " (what is there cannot be recovered)"),
+            ("inspected", " (if inspection accepts it)"),
+        )
+        if step[key]
+    ]
     return f"{step['action']:11}{path}{''.join(remarks)}"
 
 

@@ -37,23 +37,41 @@ def retention() -> None:
     """
 
 
-@retention.command("set", cls=PreviewedCommand,
-                   epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive")
+@retention.command(
+    "set", cls=PreviewedCommand, epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive"
+)
 @click.argument("path", type=as_text)
 @click.option("--delete-after", type=Period(), help="Delete files this long after they were published.")
-@click.option("--archive-after", type=Period(),
-              help="Move files to the folder given by --to this long after they were published.")
+@click.option(
+    "--archive-after", type=Period(), help="Move files to the folder given by --to this long after they were published."
+)
 @click.option("--to", type=as_text, metavar="/:FOLDER", help="The destination folder for --archive-after.")
-@click.option("--versions", type=click.IntRange(0, MAX_VERSIONS),
-              help="Number of earlier versions to keep of each file.")
+@click.option(
+    "--versions", type=click.IntRange(0, MAX_VERSIONS), help="Number of earlier versions to keep of each file."
+)
 @click.option("--trash", "trash_s", type=Period(), help="Keep deleted and replaced files in the trash for this long.")
-@click.option("--max-kept", "max_kept_bytes", type=Size(),
-              help="Delete the oldest trash early if more than this is kept; 0 for no limit.")
-@click.option("--write-once", "write_once_s", type=Period(),
-              help="Prevent files from being changed or deleted for this long. Shortening the period requires two "
-                   "keepers.")
-def set_policy(client: Client, output: str, preview: Preview, path: str, delete_after: int | None,
-               archive_after: int | None, to: str | None, **terms: Any) -> None:
+@click.option(
+    "--max-kept",
+    "max_kept_bytes",
+    type=Size(),
+    help="Delete the oldest trash early if more than this is kept; 0 for no limit.",
+)
+@click.option(
+    "--write-once",
+    "write_once_s",
+    type=Period(),
+    help="Prevent files from being changed or deleted for this long. Shortening the period requires two keepers.",
+)
+def set_policy(
+    client: Client,
+    output: str,
+    preview: Preview,
+    path: str,
+    delete_after: int | None,
+    archive_after: int | None,
+    to: str | None,
+    **terms: Any,
+) -> None:
     """Set the retention policy of a folder or home.
 
     PATH is /:FOLDER or /USER. Settings that you omit are kept. The policy also applies to existing files, and the
@@ -78,11 +96,23 @@ def list_policies(client: Client, output: str) -> None:
     """
     found = client.get(ROUTE)["policies"]
     exit_if_json(output, found)
-    print_table(("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"), [
-        (one["path"], period_text(one["expire_s"]) + (one["archive"] and f" to {one['archive']}"), one["versions"],
-         _trash_text(one), period_text(one["write_once_s"]), one["holds"],
-         size_text(one["kept_bytes"]) + (f" of {size_text(one['max_kept_bytes'])}" if one["max_kept_bytes"] else ""),
-         one["overdue"]) for one in found])
+    print_table(
+        ("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"),
+        [
+            (
+                one["path"],
+                period_text(one["expire_s"]) + (one["archive"] and f" to {one['archive']}"),
+                one["versions"],
+                _trash_text(one),
+                period_text(one["write_once_s"]),
+                one["holds"],
+                size_text(one["kept_bytes"])
+                + (f" of {size_text(one['max_kept_bytes'])}" if one["max_kept_bytes"] else ""),
+                one["overdue"],
+            )
+            for one in found
+        ],
+    )
 
 
 def _trash_text(policy: dict[str, Any]) -> str:
@@ -160,9 +190,12 @@ def add(client: Client, output: str, name: str, path: str, reason: str) -> None:
     """
     who = ", ".join(one["name"] for one in client.get(f"{ROUTE}/keepers")["keepers"] if one["counts"])
     note = "\nThe hold does not cover the files that users send or request privately; for those, hold /USER."
-    say(output, client.call("POST", "/api/v1/holds", {"name": name, "path": path, "reason": reason}),
+    say(
+        output,
+        client.call("POST", "/api/v1/holds", {"name": name, "path": path, "reason": reason}),
         f"{path} is under a legal hold until two of these keepers release it: {who}"
-        + (note if path.lstrip("/").startswith(":") else ""))
+        + (note if path.lstrip("/").startswith(":") else ""),
+    )
 
 
 @hold.command("list", epilog="Example: raftmft hold list")
@@ -187,5 +220,9 @@ def _tell(output: str, value: dict[str, Any], done: str) -> None:
 
 
 def _show(output: str, rows: list[dict[str, Any]], *keys: str) -> None:
-    print_list(output, rows, keys, lambda row: [
-        ("no", "yes")[row[key]] if isinstance(row[key], bool) else row[key] for key in keys])
+    print_list(
+        output,
+        rows,
+        keys,
+        lambda row: [("no", "yes")[row[key]] if isinstance(row[key], bool) else row[key] for key in keys],
+    )

@@ -19,7 +19,8 @@ LIMIT_S = 120.0
 _which = combined(
     click.argument("id", type=_ID, required=False),
     click.option("--rule", metavar="NAME", help="Select all failed events of this rule."),
-    click.option("--waiting", is_flag=True, help="With --rule: include events that have not failed yet."))
+    click.option("--waiting", is_flag=True, help="With --rule: include events that have not failed yet."),
+)
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft event list --failed")
@@ -32,26 +33,33 @@ def event() -> None:
 
 
 @event.command("list", epilog="Example: raftmft event list --rule orders --waiting")
-@click.option("--failed", "state", flag_value="failed",
-              help="Only events that have failed and are not retried automatically.")
+@click.option(
+    "--failed", "state", flag_value="failed", help="Only events that have failed and are not retried automatically."
+)
 @click.option("--waiting", "state", flag_value="waiting", help="Only events that are queued or being retried.")
 @click.option("--rule", metavar="NAME", help="Only events of this rule.")
 @click.option("--before", type=_ID, metavar="ID", help="Only events older than the one with this ID.")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
-              help="Maximum number of events to list.")
+@click.option(
+    "--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="Maximum number of events to list."
+)
 def list_events(client: Client, output: str, **query: Any) -> None:
     """List events, newest first.
 
     If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept.
     """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
-    print_list(output, value["events"], ("id", "time", "rule", "state", "of", "error"), lambda one: (
-        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], _subject(one), _remark(one)))
+    print_list(
+        output,
+        value["events"],
+        ("id", "time", "rule", "state", "of", "error"),
+        lambda one: (one["id"], second(one["facts"]["time"]), one["rule"], one["state"], _subject(one), _remark(one)),
+    )
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:
-        click.echo(f"{counted(value['missed'], 'event')} missed because of a full queue; see raftmft rule "
-                   "list", err=True)
+        click.echo(
+            f"{counted(value['missed'], 'event')} missed because of a full queue; see raftmft rule list", err=True
+        )
 
 
 @event.command(epilog="Example: raftmft event show 17")
@@ -79,13 +87,19 @@ def show(client: Client, output: str, number: int) -> None:
     print_terms({**value, **facts, "error": value["error"], "owner": value["member"]}, omitted)
     if files := value.get("files"):
         click.echo()
-        print_table(("file", "size", "user"), [
-            (one["file"] + " (marker)" * one["marker"], one["size"], one["user"]) for one in files])
+        print_table(
+            ("file", "size", "user"),
+            [(one["file"] + " (marker)" * one["marker"], one["size"], one["user"]) for one in files],
+        )
     if history := value.get("history"):  # an older node does not report it
         click.echo()
-        print_table(("time", "step", "attempt", "action", "state", "answer"), [
-            (second(one["time"]), one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
-            for one in history])
+        print_table(
+            ("time", "step", "attempt", "action", "state", "answer"),
+            [
+                (second(one["time"]), one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
+                for one in history
+            ],
+        )
 
 
 @event.command(epilog="Example: raftmft event retry --rule orders")

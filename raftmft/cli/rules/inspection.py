@@ -21,13 +21,26 @@ def inspection() -> None:
 
 
 @inspection.command("list", epilog="Example: raftmft inspection list -o json")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
-              help="Maximum number of files to list.")
+@click.option(
+    "--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="Maximum number of files to list."
+)
 def list_pending(client: Client, output: str, limit: int) -> None:
     """List the files that are pending inspection, oldest first."""
     found = client.get(f"/api/v1/inspections?limit={limit}")
-    print_list(output, found["held"], ("id", "since", "user", "file", "bytes", "rules", "error"), lambda one: (
-        one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"]))
+    print_list(
+        output,
+        found["held"],
+        ("id", "since", "user", "file", "bytes", "rules", "error"),
+        lambda one: (
+            one["id"],
+            one["since"],
+            one["user"],
+            one["file"],
+            one["size"],
+            ",".join(one["rules"]),
+            one["error"],
+        ),
+    )
     if found["total"] > limit:
         click.echo(f"{found['total']} files are pending; raise --limit to see more", err=True)
 

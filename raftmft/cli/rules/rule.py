@@ -36,73 +36,139 @@ CONTACT_TIMEOUT_S = 90.0
 RUN_TIMEOUT_S, RUN_POLL_S = 300.0, 0.5
 """How long `rule run` waits for a page of files or for space in the queue, and how often it asks."""
 selection_options = combined(
-    click.option("--path", metavar="DIRECTORY",
-                 help="Match only files in this directory and its subdirectories: /:FOLDER/path, /USER/path, or a "
-                      "relative path such as ready, which starts at every home, folder and granted subdirectory; "
-                      "'none' removes the condition."),
-    click.option("--exclude", multiple=True, metavar="PATTERN",
-                 help="Leave out matching files and whole directories, such as tmp, '.*' or /eu/old. Repeat it to give "
-                      "the whole list; 'none' removes the condition."),
+    click.option(
+        "--path",
+        metavar="DIRECTORY",
+        help="Match only files in this directory and its subdirectories: /:FOLDER/path, /USER/path, or a "
+        "relative path such as ready, which starts at every home, folder and granted subdirectory; "
+        "'none' removes the condition.",
+    ),
+    click.option(
+        "--exclude",
+        multiple=True,
+        metavar="PATTERN",
+        help="Leave out matching files and whole directories, such as tmp, '.*' or /eu/old. Repeat it to give "
+        "the whole list; 'none' removes the condition.",
+    ),
 )
 _rule_options = combined(
-    click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
-                 help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
-    click.option("--do", "actions", multiple=True, metavar="ACTION",
-                 help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
-                      "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt, "
-                      "encrypt, unzip, zip and convert. "
-                      "Repeat the option to run several in order. @FILE is replaced by the "
-                      "content of a file, and @env:NAME by an environment variable."),
-    click.option("--on-failure", multiple=True, metavar="ACTION",
-                 help="An action that runs when an event has failed and is no longer retried, such as 'move "
-                      "to=/:errors/' or 'mail to=ops@example.org'. Can be repeated; 'none' removes them all."),
+    click.option(
+        "--on",
+        multiple=True,
+        type=click.Choice(TRIGGERS),
+        metavar="TRIGGER",
+        help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated.",
+    ),
+    click.option(
+        "--do",
+        "actions",
+        multiple=True,
+        metavar="ACTION",
+        help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
+        "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt, "
+        "encrypt, unzip, zip and convert. "
+        "Repeat the option to run several in order. @FILE is replaced by the "
+        "content of a file, and @env:NAME by an environment variable.",
+    ),
+    click.option(
+        "--on-failure",
+        multiple=True,
+        metavar="ACTION",
+        help="An action that runs when an event has failed and is no longer retried, such as 'move "
+        "to=/:errors/' or 'mail to=ops@example.org'. Can be repeated; 'none' removes them all.",
+    ),
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}."),
-    *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
-                   help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
-      for what in ("user", "group", "folder")),
+    *(
+        click.option(
+            f"--{what}",
+            f"{what}s",
+            multiple=True,
+            metavar="NAME",
+            help=f"Match only this {what}. Can be repeated; 'none' removes the condition.",
+        )
+        for what in ("user", "group", "folder")
+    ),
     selection_options,
-    click.option("--names", metavar="PATTERNS",
-                 help="Match only these file names, such as *.csv,!tmp*; 'none' removes the condition."),
-    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE",
-                 help="Match only files of at least this size."),
+    click.option(
+        "--names",
+        metavar="PATTERNS",
+        help="Match only these file names, such as *.csv,!tmp*; 'none' removes the condition.",
+    ),
+    click.option(
+        "--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Match only files of at least this size."
+    ),
     click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Match only files of at most this size."),
-    click.option("--networks", metavar="NETWORKS",
-                 help="Match only clients from these networks; 'none' removes the condition."),
-    click.option("--protocols", metavar="PROTOCOLS",
-                 help="Match only clients that use these protocols, such as https; 'none' removes the condition."),
-    click.option("--batch-marker", metavar="PATTERN",
-                 help="Collect each directory's files into one event until a file with such a name arrives, such as "
-                      "'*.done'; 'none' turns this off."),
-    click.option("--batch-schedule", metavar="WHEN",
-                 help="Collect each directory's files into one event until these times, written as for --schedule; "
-                      "'none' turns this off."),
-    click.option("--order", type=click.Choice(["session", "sender"]),
-                 help="Whose events run one at a time, in the order of their arrival: those of one session, or all of "
-                      "one sender, across sessions and members.  [default: session]"),
-    click.option("--results", type=click.Choice(["visible", "private"]),
-                 help="Whether a result without to= is stored beside its source, or is private to its event: hidden "
-                      "from users and other rules, and deleted when the event ends.  [default: visible]"),
-    click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
-                 help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
-    click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
-                 help="Number of events that each member processes concurrently. Those of one queue run one at a time; "
-                      "see --order.  [default: 8]"),
-    click.option("--restorable", metavar="PERIOD",
-                 help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
-                      "without a retention policy; 'off' leaves that to the policy.  [default: 7d]"),
-    click.option("--hold/--wait", default=None,
-                 help="For the inspect trigger, whose actions are command, http and icap: --hold acknowledges the "
-                      "upload and keeps the file pending until the verdict; --wait makes the client wait for the "
-                      "verdict.  [default: wait]"),
-    click.option("--quarantine", metavar="FOLDER",
-                 help="For the inspect trigger: the folder that receives rejected files; 'none' deletes them."),
+    click.option(
+        "--networks", metavar="NETWORKS", help="Match only clients from these networks; 'none' removes the condition."
+    ),
+    click.option(
+        "--protocols",
+        metavar="PROTOCOLS",
+        help="Match only clients that use these protocols, such as https; 'none' removes the condition.",
+    ),
+    click.option(
+        "--batch-marker",
+        metavar="PATTERN",
+        help="Collect each directory's files into one event until a file with such a name arrives, such as "
+        "'*.done'; 'none' turns this off.",
+    ),
+    click.option(
+        "--batch-schedule",
+        metavar="WHEN",
+        help="Collect each directory's files into one event until these times, written as for --schedule; "
+        "'none' turns this off.",
+    ),
+    click.option(
+        "--order",
+        type=click.Choice(["session", "sender"]),
+        help="Whose events run one at a time, in the order of their arrival: those of one session, or all of "
+        "one sender, across sessions and members.  [default: session]",
+    ),
+    click.option(
+        "--results",
+        type=click.Choice(["visible", "private"]),
+        help="Whether a result without to= is stored beside its source, or is private to its event: hidden "
+        "from users and other rules, and deleted when the event ends.  [default: visible]",
+    ),
+    click.option(
+        "--attempts",
+        type=click.IntRange(1, 10_000),
+        metavar="N",
+        help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]",
+    ),
+    click.option(
+        "--parallel",
+        type=click.IntRange(1, 64),
+        metavar="N",
+        help="Number of events that each member processes concurrently. Those of one queue run one at a time; "
+        "see --order.  [default: 8]",
+    ),
+    click.option(
+        "--restorable",
+        metavar="PERIOD",
+        help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
+        "without a retention policy; 'off' leaves that to the policy.  [default: 7d]",
+    ),
+    click.option(
+        "--hold/--wait",
+        default=None,
+        help="For the inspect trigger, whose actions are command, http and icap: --hold acknowledges the "
+        "upload and keeps the file pending until the verdict; --wait makes the client wait for the "
+        "verdict.  [default: wait]",
+    ),
+    click.option(
+        "--quarantine",
+        metavar="FOLDER",
+        help="For the inspect trigger: the folder that receives rejected files; 'none' deletes them.",
+    ),
     click.option("--enabled/--disabled", default=None, help="Whether the rule creates events."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 
 
-@click.group(cls=NodeGroup,
-             epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
+@click.group(
+    cls=NodeGroup, epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'"
+)
 def rule() -> None:
     """Manage rules that run actions on events or on a schedule.
 
@@ -129,9 +195,18 @@ def list_rules(client: Client, output: str, user: str | None) -> None:
     rules = client.get("/api/v1/rules", user=user)["rules"]
     exit_if_json(output, rules)
     counts = ("waiting", "failed", "done", "missed")
-    print_table(("name", "on", "does", *counts), [
-        (one["name"], ",".join(one["on"]) if one["enabled"] else "(disabled)",
-         ",".join(line.split()[0] for line in one["actions"]), *map(one.get, counts)) for one in rules])
+    print_table(
+        ("name", "on", "does", *counts),
+        [
+            (
+                one["name"],
+                ",".join(one["on"]) if one["enabled"] else "(disabled)",
+                ",".join(line.split()[0] for line in one["actions"]),
+                *map(one.get, counts),
+            )
+            for one in rules
+        ],
+    )
     print_problems("rule", "is broken", *rules)
 
 
@@ -144,9 +219,10 @@ def show(client: Client, output: str, name: str) -> None:
     """
     value = client.get(_route(name))
     exit_if_json(output, value)
-    print_terms({**value, "disabled": not value["enabled"]},
-                ("actions", "steps", "on_failure", "failure_steps", "version", "inputs",
-                 "warnings", "problems", "enabled"))
+    print_terms(
+        {**value, "disabled": not value["enabled"]},
+        ("actions", "steps", "on_failure", "failure_steps", "version", "inputs", "warnings", "problems", "enabled"),
+    )
     _print_steps(value)
     print_problems("rule", "is broken", value)
     _warn(value)
@@ -177,16 +253,28 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 @rule.command(epilog="Example: raftmft rule test orders --index 4711")
 @click.argument("name")
-@click.option("--index", type=click.IntRange(min=1), metavar="INDEX",
-              help="The index of an audit record, from 'raftmft audit query'.")
-@click.option("--event", type=click.IntRange(min=1), metavar="ID",
-              help="The ID of an event of any rule, from 'raftmft event list'.")
-@click.option("--contact", is_flag=True,
-              help="Test the actions for real: send each receiver a message that is marked as a test, run programs and "
-                   "scanners on a sample, and check logins, keys and targets. No file is changed.")
+@click.option(
+    "--index",
+    type=click.IntRange(min=1),
+    metavar="INDEX",
+    help="The index of an audit record, from 'raftmft audit query'.",
+)
+@click.option(
+    "--event",
+    type=click.IntRange(min=1),
+    metavar="ID",
+    help="The ID of an event of any rule, from 'raftmft event list'.",
+)
+@click.option(
+    "--contact",
+    is_flag=True,
+    help="Test the actions for real: send each receiver a message that is marked as a test, run programs and "
+    "scanners on a sample, and check logins, keys and targets. No file is changed.",
+)
 @click.option("--step", type=click.IntRange(min=1), metavar="N", help="With --contact: test only the Nth action.")
-def test(client: Client, output: str, name: str, index: int | None, event: int | None, contact: bool,
-         step: int | None) -> None:
+def test(
+    client: Client, output: str, name: str, index: int | None, event: int | None, contact: bool, step: int | None
+) -> None:
     """Show what a rule would do, or test its receivers.
 
     Evaluates the rule NAME against an audit record (--index) or an event (--event), without running it. With --contact,
@@ -215,8 +303,12 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
 @click.argument("name")
 @click.argument("path")
 @click.option("--dry-run", is_flag=True, help="List the files, without running the rule.")
-@click.option("--resume", metavar="POSITION", default="",
-              help="Continue an interrupted run from the position that it has printed.")
+@click.option(
+    "--resume",
+    metavar="POSITION",
+    default="",
+    help="Continue an interrupted run from the position that it has printed.",
+)
 def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume: str) -> None:
     """Run a rule on existing files.
 
@@ -251,8 +343,10 @@ def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict
                 elif time.monotonic() - advanced_s < RUN_TIMEOUT_S:
                     time.sleep(RUN_POLL_S)
                 else:
-                    raise RaftmftError(f"{counted(page['left'], 'file')} not queued, because the rule's queue does not "
-                                       f"advance; see raftmft event list --rule {name}, or raise rules.max_queue")
+                    raise RaftmftError(
+                        f"{counted(page['left'], 'file')} not queued, because the rule's queue does not "
+                        f"advance; see raftmft event list --rule {name}, or raise rules.max_queue"
+                    )
     finally:
         if body["resume"] and not body["dry_run"]:
             click.echo(f"the run is incomplete; to continue it, add --resume {body['resume']}", err=True)
@@ -324,8 +418,9 @@ def _body(fields: dict[str, Any]) -> dict[str, Any]:
     if "" in (fields["names"], fields["networks"], fields.get("protocols"), fields.get("path")):
         raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
-    actions = {key: tuple(_resolved(line, secrets) for line in fields.get(key, ()))
-               for key in ("actions", "on_failure")}
+    actions = {
+        key: tuple(_resolved(line, secrets) for line in fields.get(key, ())) for key in ("actions", "on_failure")
+    }
     return given({**fields, **actions, "secrets": secrets or None}, needed=True)
 
 

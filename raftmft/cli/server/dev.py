@@ -54,8 +54,9 @@ CA_FILE = "https-ca.crt"
 
 
 @click.command(epilog="Example: raftmft dev --nodes 3 --dir /tmp/cluster")
-@click.option("--nodes", type=click.IntRange(1, MAX_NODES), default=3, show_default=True,
-              help="Number of nodes in a new cluster.")
+@click.option(
+    "--nodes", type=click.IntRange(1, MAX_NODES), default=3, show_default=True, help="Number of nodes in a new cluster."
+)
 @click.option(
     "--dir",
     "folder",
@@ -64,13 +65,15 @@ CA_FILE = "https-ca.crt"
     show_default=True,
     help="The directory for the cluster. If it already contains a cluster, that one is restarted.",
 )
+@click.option("--workers", type=click.IntRange(1, 64), default=1, show_default=True, help="Worker processes per node.")
 @click.option(
-    "--workers", type=click.IntRange(1, 64), default=1, show_default=True, help="Worker processes per node."
+    "--replicas", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of copies of each chunk."
 )
-@click.option("--replicas", type=click.IntRange(1, 9), default=3, show_default=True,
-              help="Number of copies of each chunk.")
-@click.option("--example", is_flag=True,
-              help="Fill a new cluster with an example site and some transfers, and print a link to the control panel.")
+@click.option(
+    "--example",
+    is_flag=True,
+    help="Fill a new cluster with an example site and some transfers, and print a link to the control panel.",
+)
 def dev(nodes: int, folder: str, workers: int, replicas: int, example: bool) -> int:
     """Run a local test cluster in the foreground.
 
@@ -136,8 +139,10 @@ class DevCluster:
         except (ValueError, KeyError, TypeError) as error:
             raise ConfigError(f"{plan} is damaged ({type(error).__name__}); give an empty or new --dir") from None
         if example and EXAMPLE_STEPS not in self._plan:
-            raise ConfigError(f"{self.folder} contains a cluster whose configuration --example would change; give an "
-                              "empty or new --dir")
+            raise ConfigError(
+                f"{self.folder} contains a cluster whose configuration --example would change; give an "
+                "empty or new --dir"
+            )
         about.unlink(missing_ok=True)
 
     def start(self) -> None:
@@ -170,9 +175,17 @@ class DevCluster:
             self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= PULL_JOBS, stop)  # for FTPS
             if stop.wanted:
                 return
-            first.call("POST", "/api/v1/users",
-                       {"name": USER, "password": self._plan["password"], "keys": [public], "protocols": "all",
-                        "links": "share,request"})
+            first.call(
+                "POST",
+                "/api/v1/users",
+                {
+                    "name": USER,
+                    "password": self._plan["password"],
+                    "keys": [public],
+                    "protocols": "all",
+                    "links": "share,request",
+                },
+            )
         for client in clients.values():
             self._wait(partial(client.get, f"/api/v1/users/{USER}"), stop)
             self._wait(partial(_all_alive, client), stop)
@@ -182,9 +195,14 @@ class DevCluster:
         keys = [key for key in first.get("/api/v1/hostkeys")["host_keys"] if key["state"] != PREVIOUS]
         current = [key["line"] for key in keys if key["state"] == CURRENT]
         about = self._describe(next((line for line in current if line.startswith(ED25519)), current[0]))
-        write_file(self.folder / "known_hosts", "".join(
-            f"[{loopback()}]:{address_of(node['sftp'])[1]} {key['line']}\n" for node in about["nodes"] for key in keys
-        ).encode())
+        write_file(
+            self.folder / "known_hosts",
+            "".join(
+                f"[{loopback()}]:{address_of(node['sftp'])[1]} {key['line']}\n"
+                for node in about["nodes"]
+                for key in keys
+            ).encode(),
+        )
         if about["ca"]:
             write_file(self.folder / CA_FILE, first.get("/api/v1/https")["ca"].encode())
         write_file(self.folder / "ssh_config", _ssh_config(about).encode())
@@ -192,11 +210,15 @@ class DevCluster:
         if stop.wanted:
             return
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
-        click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
-                   f"{self.folder}/cluster.json")
+        click.echo(
+            f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
+            f"{self.folder}/cluster.json"
+        )
         if not example_hints:
-            click.echo(f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
-                       f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
+            click.echo(
+                f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
+                f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}"
+            )
         if url := about["nodes"][0]["https"]:
             click.echo(f"web client: {url}; sign in as {USER} with the password in cluster.json")
         if address := about["nodes"][0]["ftp"]:
@@ -211,7 +233,7 @@ class DevCluster:
         from raftmft.cli.server.example.site import ExampleSite  # its clients are slow to import
 
         site = ExampleSite(self.folder, about, self._wait)
-        if steps := site.steps()[self._plan[EXAMPLE_STEPS]:]:
+        if steps := site.steps()[self._plan[EXAMPLE_STEPS] :]:
             click.echo("setting up the example site")
         for step in steps:
             if stop.wanted:
@@ -219,8 +241,10 @@ class DevCluster:
             try:
                 step()
             except Exception as error:  # each client library has its own exceptions
-                raise RaftmftError(f"the example site is incomplete ({str(error) or type(error).__name__}); repeat "
-                                   "the command to continue") from error
+                raise RaftmftError(
+                    f"the example site is incomplete ({str(error) or type(error).__name__}); repeat "
+                    "the command to continue"
+                ) from error
             self._plan[EXAMPLE_STEPS] += 1
             write_file(self.folder / PLAN, jsonfile.render(PLAN_KIND, PLAN_FORMAT, self._plan))
         return site.hints()
@@ -345,9 +369,20 @@ def _ssh_config(about: dict[str, Any]) -> str:
     (user,) = about["users"]
     lines = [f"Host {node['name']}\n  Port {address_of(node['sftp'])[1]}" for node in about["nodes"]]
     key, known_hosts = (path.replace("%", "%%") for path in (user["key"], about["known_hosts"]))
-    return "\n".join([*lines, "Host *", f"  HostName {loopback()}", f"  User {user['name']}",
-                      f'  IdentityFile "{key}"', "  IdentitiesOnly yes",
-                      f'  UserKnownHostsFile "{known_hosts}"']) + "\n"
+    return (
+        "\n".join(
+            [
+                *lines,
+                "Host *",
+                f"  HostName {loopback()}",
+                f"  User {user['name']}",
+                f'  IdentityFile "{key}"',
+                "  IdentitiesOnly yes",
+                f'  UserKnownHostsFile "{known_hosts}"',
+            ]
+        )
+        + "\n"
+    )
 
 
 def _drain_timeout_s(data_dir: Path) -> int:

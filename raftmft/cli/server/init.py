@@ -33,8 +33,16 @@ def init(data_dir: Path, settings: Settings, cluster_name: str, output: str) -> 
         raise ConfigError(f"--cluster-name {clipped(cluster_name, 64)!r} is not valid: give {NAME_RULE}")
     check_host(settings, DataDir(data_dir))
     host_key, *others = make_cluster(cluster_name, [FirstMember(data_dir, settings)])
-    exit_if_json(output, {"cluster": cluster_name, "name": settings.name, "data_dir": str(data_dir),
-                          "host_key": host_key, "host_keys": [host_key, *others]})
+    exit_if_json(
+        output,
+        {
+            "cluster": cluster_name,
+            "name": settings.name,
+            "data_dir": str(data_dir),
+            "host_key": host_key,
+            "host_keys": [host_key, *others],
+        },
+    )
     click.echo(f"Created the cluster {cluster_name}, with {settings.name} as its first member.")
     click.echo(f"SSH host key: {host_key}")
     for line in others:

@@ -12,17 +12,24 @@ from raftmft.core.sqlite_version import require_sqlite
 
 
 @click.command(epilog="Example: raftmft node --data-dir /var/lib/raftmft")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The member's data directory.  [env: RAFTMFT_DATA_DIR]")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    required=True,
+    type=click.Path(readable=False),
+    help="The member's data directory.  [env: RAFTMFT_DATA_DIR]",
+)
 @click.option(
     "--drain-timeout",
     type=click.IntRange(0, 3600),
     help="How long sessions get to finish after SIGTERM, in seconds.  [default: drain_timeout_s in raftmft.toml, or "
-         "20]",
+    "20]",
 )
-@click.option("--auto", is_flag=True,
-              help="For containers: first join or create the cluster, using RAFTMFT_PEERS and "
-                   "RAFTMFT_JOIN_SECRET_FILE.")
+@click.option(
+    "--auto",
+    is_flag=True,
+    help="For containers: first join or create the cluster, using RAFTMFT_PEERS and RAFTMFT_JOIN_SECRET_FILE.",
+)
 def node(data_dir: str, drain_timeout: int | None, auto: bool) -> int:
     """Run this host's node in the foreground.
 

@@ -37,12 +37,27 @@ Document = Mapping[str, Any]
 
 
 @click.command("pre-stop", epilog="Example: raftmft pre-stop --data-dir /data/member")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The data directory of this pod's node.  [env: RAFTMFT_DATA_DIR]")
-@click.option("--account", type=click.Path(path_type=Path), default=ACCOUNT, show_default=True,
-              help="The directory with the credentials of the pod's service account.")
-@click.option("--timeout", type=click.FloatRange(min=0), default=3600.0, show_default=True,
-              help="How long waiting or leaving may take, in seconds.")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    required=True,
+    type=click.Path(readable=False),
+    help="The data directory of this pod's node.  [env: RAFTMFT_DATA_DIR]",
+)
+@click.option(
+    "--account",
+    type=click.Path(path_type=Path),
+    default=ACCOUNT,
+    show_default=True,
+    help="The directory with the credentials of the pod's service account.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=3600.0,
+    show_default=True,
+    help="How long waiting or leaving may take, in seconds.",
+)
 @output_option
 def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
     """Prepare a Kubernetes pod to stop (preStop hook).
@@ -68,8 +83,11 @@ def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
             _leave(client, pods, name, deadline, settings.drain_timeout_s)
             _remove(client, name, DataDir(data_dir))
             has_left = True
-    say(output, {"name": name, "left": has_left},
-        f"{name} has left the cluster" if has_left else f"{name} stays a member")
+    say(
+        output,
+        {"name": name, "left": has_left},
+        f"{name} has left the cluster" if has_left else f"{name} stays a member",
+    )
 
 
 def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: float) -> None:
@@ -91,8 +109,10 @@ def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: fl
         if not reason or time.monotonic() > had_quorum_at + NO_QUORUM_LIMIT_S:
             return
         if time.monotonic() >= deadline:
-            raise RaftmftError(f"{name} is stopping although it is still needed ({reason}); it remains a member, so "
-                               "keep its volume and bring the other pods back")
+            raise RaftmftError(
+                f"{name} is stopping although it is still needed ({reason}); it remains a member, so "
+                "keep its volume and bring the other pods back"
+            )
         if reason != reported:
             click.echo(f"{name} is still needed: {reason}", err=True)
             reported = reason
@@ -110,8 +130,11 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
         return "the cluster has no quorum at the moment"
     others = [member for member in joined if member["name"] != name]
     storing = [member for member in others if member["mode"] != "witness"]
-    fetching = [member["name"] for member in storing if member["state"] == "alive" and (
-        member["missing_chunks"] or not member.get("has_share", True))]
+    fetching = [
+        member["name"]
+        for member in storing
+        if member["state"] == "alive" and (member["missing_chunks"] or not member.get("has_share", True))
+    ]
     if fetching and (len(storing) == 1 or not status["can_lose"]["disks"]):
         return f"content is still being copied on {', '.join(fetching)}"
     unavailable = [member["name"] for member in others if not _is_available(client, member)]
@@ -188,6 +211,7 @@ def _remove(client: Client, name: str, data_dir: DataDir) -> None:
     The node stops when it learns of its removal, possibly before it responds. With --auto it then deletes its seed, so
     that the volume can join again, and keeps the container running for this hook.
     """
+
     def request() -> str:
         try:
             if data_dir.seed.exists():
@@ -203,8 +227,9 @@ def _remove(client: Client, name: str, data_dir: DataDir) -> None:
             time.sleep(POLL_S)
 
 
-def _until(deadline: float, name: str, step: Callable[[], str | None],
-           is_abandoned: Callable[[], bool] = lambda: False) -> None:
+def _until(
+    deadline: float, name: str, step: Callable[[], str | None], is_abandoned: Callable[[], bool] = lambda: False
+) -> None:
     """Repeats a step until it reports no obstacle. Errors are retried, because nobody will run the hook again."""
     while True:
         try:

@@ -21,20 +21,44 @@ from raftmft.text.display import counted
 
 
 @click.command(epilog="Example: raftmft recover --data-dir /var/lib/raftmft --dry-run")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The data directory of a surviving member. Its node must be stopped.  [env: RAFTMFT_DATA_DIR]")
-@click.option("--dry-run", is_flag=True,
-              help="Only show this member's state, so that you can compare surviving members.")
-@click.option("--i-accept-data-loss", "accepted", metavar="CLUSTER",
-              help="Confirm without a prompt, by giving the cluster's name.")
-@click.option("--although-others-answer", is_flag=True,
-              help="Continue even if something responds on the peer port of another member.")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    required=True,
+    type=click.Path(readable=False),
+    help="The data directory of a surviving member. Its node must be stopped.  [env: RAFTMFT_DATA_DIR]",
+)
+@click.option(
+    "--dry-run", is_flag=True, help="Only show this member's state, so that you can compare surviving members."
+)
+@click.option(
+    "--i-accept-data-loss",
+    "accepted",
+    metavar="CLUSTER",
+    help="Confirm without a prompt, by giving the cluster's name.",
+)
+@click.option(
+    "--although-others-answer",
+    is_flag=True,
+    help="Continue even if something responds on the peer port of another member.",
+)
 @click.option("--key-export", type=click.Path(), help="A key export. Needed only if this member lacks the cluster key.")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
-              help="File with the passphrase of the key export.  [env: RAFTMFT_PASSPHRASE_FILE]")
+@click.option(
+    "--passphrase-file",
+    envvar="RAFTMFT_PASSPHRASE_FILE",
+    type=click.Path(),
+    help="File with the passphrase of the key export.  [env: RAFTMFT_PASSPHRASE_FILE]",
+)
 @output_option
-def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_answer: bool, key_export: str | None,
-            passphrase_file: str | None, output: str) -> None:
+def recover(
+    data_dir: str,
+    dry_run: bool,
+    accepted: str | None,
+    although_others_answer: bool,
+    key_export: str | None,
+    passphrase_file: str | None,
+    output: str,
+) -> None:
     """Recover from one member after a permanent loss of quorum.
 
     This member becomes the only member of its cluster, which gets a new cluster ID. Acknowledged changes that did not
@@ -71,11 +95,16 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
         if output == "json":
             print_json(_document(member, cluster_id))
             return
-        click.echo(f"Done: {member.survivor.me.name} is the only member of {member.survivor.cluster}, now with the "
-                   f"cluster id {cluster_id}.")
+        click.echo(
+            f"Done: {member.survivor.me.name} is the only member of {member.survivor.cluster}, now with the "
+            f"cluster id {cluster_id}."
+        )
         click.echo(how_to_run(Path(data_dir)))
-        rejoin = ("run raftmft join --replace in each container that has kept its volume" if container else
-                  "add the other hosts again: run raftmft token create here and raftmft join --replace on each host")
+        rejoin = (
+            "run raftmft join --replace in each container that has kept its volume"
+            if container
+            else "add the other hosts again: run raftmft token create here and raftmft join --replace on each host"
+        )
         click.echo(f"Then {rejoin}. The cluster key changes, so also run raftmft key export again.")
 
 
@@ -92,20 +121,25 @@ def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[Ring
 def _check(member: Stopped, although_others_answer: bool) -> None:
     is_alone = not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,)
     if is_alone and not member.is_state_unverified and not member.raft_log.loss:
-        raise ConfigError(f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
-                          "start it with raftmft node")
+        raise ConfigError(
+            f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
+            "start it with raftmft node"
+        )
     if not although_others_answer and (answering := member.answering()):
         where = ", ".join(f"{row.name} at {address_text(row.host, row.peer_port)}" for row in answering)
-        raise ConfigError(f"other members answer ({where}): if they have a quorum, there is nothing to recover; "
-                          "otherwise stop them first, because recovery removes them, or give --although-others-answer "
-                          "if other programs use these ports")
+        raise ConfigError(
+            f"other members answer ({where}): if they have a quorum, there is nothing to recover; "
+            "otherwise stop them first, because recovery removes them, or give --although-others-answer "
+            "if other programs use these ports"
+        )
 
 
 def _ask(cluster: str, accepted: str | None) -> None:
     if accepted is None:
         if not sys.stdin.isatty():
-            raise click.UsageError("there is no terminal to confirm on; give --i-accept-data-loss with the cluster's "
-                                   "name")
+            raise click.UsageError(
+                "there is no terminal to confirm on; give --i-accept-data-loss with the cluster's name"
+            )
         accepted = click.prompt(f"Type the cluster's name ({cluster}) to continue", default="", show_default=False)
     if accepted != cluster:
         raise RaftmftError(f"the cluster's name is {cluster}; nothing was changed")
@@ -114,12 +148,23 @@ def _ask(cluster: str, accepted: str | None) -> None:
 def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
     survivor = member.survivor
     at = survivor.standing
-    return {"cluster": survivor.cluster, "cluster_id": cluster_id or survivor.cluster_id, "name": survivor.me.name,
-            "recovered": cluster_id is not None, "term": at.term, "last_index": at.last_index,
-            "last_term": at.last_term, "commit_index": at.commit_index, "given_up": [m.name for m in survivor.others],
-            "users": survivor.users, "files": survivor.files, "file_bytes": survivor.file_bytes,
-            "packed_audit_records": survivor.packed_records, "is_voter": survivor.me.id in at.configuration.voters,
-            "log_damage": member.raft_log.loss or None}
+    return {
+        "cluster": survivor.cluster,
+        "cluster_id": cluster_id or survivor.cluster_id,
+        "name": survivor.me.name,
+        "recovered": cluster_id is not None,
+        "term": at.term,
+        "last_index": at.last_index,
+        "last_term": at.last_term,
+        "commit_index": at.commit_index,
+        "given_up": [m.name for m in survivor.others],
+        "users": survivor.users,
+        "files": survivor.files,
+        "file_bytes": survivor.file_bytes,
+        "packed_audit_records": survivor.packed_records,
+        "is_voter": survivor.me.id in at.configuration.voters,
+        "log_damage": member.raft_log.loss or None,
+    }
 
 
 def _tell(member: Stopped) -> None:
@@ -129,17 +174,26 @@ def _tell(member: Stopped) -> None:
     if me.joined and me.id not in at.configuration.voters:
         about += ", a non-voter: changes were acknowledged without it, so compare it with any surviving voter"
     for name, text in (
-        ("cluster", f"{survivor.cluster} (id {survivor.cluster_id})"), ("survivor", f"{me.name} ({about})"),
-        ("log", f"ends at entry {at.last_index} of term {at.last_term}; current term {at.term}; entries up to "
-         f"{at.commit_index} are known to be committed"),
+        ("cluster", f"{survivor.cluster} (id {survivor.cluster_id})"),
+        ("survivor", f"{me.name} ({about})"),
+        (
+            "log",
+            f"ends at entry {at.last_index} of term {at.last_term}; current term {at.term}; entries up to "
+            f"{at.commit_index} are known to be committed",
+        ),
         ("lost", f"any acknowledged change after entry {at.last_index}, and content that only the lost members store"),
-        ("kept", f"{counted(survivor.users, 'user')}, {counted(survivor.files, 'file')}, "
-                 f"{size_text(survivor.file_bytes)}, as of that entry"),
+        (
+            "kept",
+            f"{counted(survivor.users, 'user')}, {counted(survivor.files, 'file')}, "
+            f"{size_text(survivor.file_bytes)}, as of that entry",
+        ),
         ("given up", ", ".join(m.name for m in survivor.others) or "nobody"),
     ):
         click.echo(f"{name + ':':10}{text}")
     if member.raft_log.loss:
         click.echo(f"{'damage:':10}{member.raft_log.loss}")
     if survivor.packed_records:
-        click.echo(f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are stored like "
-                   "file content and may be lost too; check afterward with raftmft audit verify")
+        click.echo(
+            f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are stored like "
+            "file content and may be lost too; check afterward with raftmft audit verify"
+        )

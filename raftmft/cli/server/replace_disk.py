@@ -12,11 +12,19 @@ from raftmft.server.offline.disk_replacement import accept_disks, check_replacem
 
 
 @click.command("replace-disk", epilog="Example: raftmft replace-disk --data-dir /var/lib/raftmft")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The member's data directory. Its node must be stopped.  [env: RAFTMFT_DATA_DIR]")
-@click.option("--accept-foreign-content", is_flag=True,
-              help="Continue even if the disk has content of another member or cluster. The node later deletes all "
-                   "of it that this cluster does not need.")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    required=True,
+    type=click.Path(readable=False),
+    help="The member's data directory. Its node must be stopped.  [env: RAFTMFT_DATA_DIR]",
+)
+@click.option(
+    "--accept-foreign-content",
+    is_flag=True,
+    help="Continue even if the disk has content of another member or cluster. The node later deletes all "
+    "of it that this cluster does not need.",
+)
 @output_option
 def replace_disk(data_dir: str, accept_foreign_content: bool, output: str) -> None:
     """Accept a new disk for this member's content.
@@ -35,17 +43,24 @@ def replace_disk(data_dir: str, accept_foreign_content: bool, output: str) -> No
                 warning = why_no_copies(member)
                 accept_disks(member)
         except OSError as error:
-            raise ConfigError(f"{error.filename or member.chunks} cannot be used: {error.strerror}; fix this, then "
-                              "run the command again") from None
+            raise ConfigError(
+                f"{error.filename or member.chunks} cannot be used: {error.strerror}; fix this, then "
+                "run the command again"
+            ) from None
     if warning:
-        click.echo(f"Warning: {warning}. Files that were only on the old disk are lost unless you restore them from a "
-                   "backup, so keep that disk; raftmft file list --damaged will list them.", err=True)
+        click.echo(
+            f"Warning: {warning}. Files that were only on the old disk are lost unless you restore them from a "
+            "backup, so keep that disk; raftmft file list --damaged will list them.",
+            err=True,
+        )
     exit_if_json(output, {"directory": str(member.chunks), "replaced": is_replaced, "warning": warning or None})
     if not is_replaced:
         click.echo(f"{member.chunks} is already this member's content directory; nothing was changed.")
         return
-    click.echo(f"{member.chunks} is now this member's content directory."
-               + ("" if warning else " The node will copy its share from the other members."))
+    click.echo(
+        f"{member.chunks} is now this member's content directory."
+        + ("" if warning else " The node will copy its share from the other members.")
+    )
     click.echo(how_to_run(member.path))
 
 

@@ -61,5 +61,7 @@ class StatefulSet:
             raise RaftmftError(self._failure(error)) from None
 
     def _failure(self, cause: object) -> str:
-        return (f"Kubernetes did not return the size of {self._name} ({cause}), so the member stays; if it was scaled "
-                "in, run raftmft member remove NAME")
+        return (
+            f"Kubernetes did not return the size of {self._name} ({cause}), so the member stays; if it was scaled "
+            "in, run raftmft member remove NAME"
+        )

@@ -44,10 +44,14 @@ def systemd() -> None:
 
 
 @systemd.command(epilog="Example: raftmft systemd install --data-dir /srv/raftmft")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", default=DATA_DIR,
-              type=click.Path(readable=False, resolve_path=True, path_type=Path),
-              help="The member's data directory.  [env: RAFTMFT_DATA_DIR]  [default: that of the installed service, "
-                   f"or {DATA_DIR}]")
+@click.option(
+    "--data-dir",
+    envvar="RAFTMFT_DATA_DIR",
+    default=DATA_DIR,
+    type=click.Path(readable=False, resolve_path=True, path_type=Path),
+    help="The member's data directory.  [env: RAFTMFT_DATA_DIR]  [default: that of the installed service, "
+    f"or {DATA_DIR}]",
+)
 @click.option("--print", "only_print", is_flag=True, help="Print the service unit without installing anything.")
 @output_option
 def install(data_dir: Path, only_print: bool, output: str) -> None:
@@ -63,8 +67,11 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     if before is not None and not _is_chosen(data_dir):
         data_dir = before
     settings = load(data_dir) if os.access(data_dir / FILE_NAME, os.R_OK) else Settings("", "")
-    unit = _fitted(SERVICE, ExecStart=_command("node", "--data-dir", str(data_dir)),
-                   TimeoutStopSec=f"{settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S:.0f}")
+    unit = _fitted(
+        SERVICE,
+        ExecStart=_command("node", "--data-dir", str(data_dir)),
+        TimeoutStopSec=f"{settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S:.0f}",
+    )
     if data_dir != DATA_DIR:
         where = quoted(str(data_dir))
         unit = unit.replace("\n\n[Service]\n", f"\nRequiresMountsFor={where}\n\n[Service]\nReadWritePaths={where}\n")
@@ -82,15 +89,24 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     _select_build()
     python, *arguments = python_command("-I", "-m", "raftmft.node.actions.keeper")
     keeper = command_line(str(_stable(Path(python))), *arguments)
-    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=keeper),
-            COMMAND_SOCKET: _fitted(COMMAND_SOCKET), **_scheduled_drill()})
+    _write(
+        {
+            SERVICE: unit,
+            COMMAND: _fitted(COMMAND, ExecStart=keeper),
+            COMMAND_SOCKET: _fitted(COMMAND_SOCKET),
+            **_scheduled_drill(),
+        }
+    )
     changed = ""
     if before not in (None, data_dir):
         changed = f"Changed --data-dir from {before} to {data_dir}.\n"
     elif before not in (None, DATA_DIR):
         changed = f"The data directory is still {data_dir}.\n"
-    say(output, {"file": str(UNITS / SERVICE), "unit": unit},
-        f"{changed}{UNITS / SERVICE} is installed. Next: {_next_step(DataDir(data_dir))}")
+    say(
+        output,
+        {"file": str(UNITS / SERVICE), "unit": unit},
+        f"{changed}{UNITS / SERVICE} is installed. Next: {_next_step(DataDir(data_dir))}",
+    )
 
 
 def installed_options(name: str, command: click.Command, *words: str) -> dict[str, Any] | None:
@@ -106,8 +122,11 @@ def installed_options(name: str, command: click.Command, *words: str) -> dict[st
     except (OSError, ValueError, click.UsageError) as error:
         reason = error.format_message() if isinstance(error, click.UsageError) else getattr(error, "strerror", error)
         raise ValueError(f"the settings in {UNITS / name} cannot be read ({reason})") from None
-    return {option: value for option, value in context.params.items()
-            if context.get_parameter_source(option) is ParameterSource.COMMANDLINE}
+    return {
+        option: value
+        for option, value in context.params.items()
+        if context.get_parameter_source(option) is ParameterSource.COMMANDLINE
+    }
 
 
 def _installed_data_dir(*, may_be_unknown: bool) -> Path | None:
@@ -129,8 +148,12 @@ def _is_chosen(data_dir: Path) -> bool:
 
 def gateway_unit(data_dir: Path, options: Sequence[str], drain_s: int) -> str:
     """Returns the unit that runs `raftmft gateway run` with these options."""
-    return _fitted(GATEWAY, ExecStart=_command("gateway", "run", f"--data-dir={data_dir}", *options),
-                   TimeoutStopSec=str(drain_s + GATEWAY_STOP_EXTRA_S), ReadWritePaths=quoted(str(data_dir)))
+    return _fitted(
+        GATEWAY,
+        ExecStart=_command("gateway", "run", f"--data-dir={data_dir}", *options),
+        TimeoutStopSec=str(drain_s + GATEWAY_STOP_EXTRA_S),
+        ReadWritePaths=quoted(str(data_dir)),
+    )
 
 
 def install_gateway(data_dir: Path, unit: str, enroll: Callable[[], object]) -> Path:
@@ -150,8 +173,10 @@ def install_gateway(data_dir: Path, unit: str, enroll: Callable[[], object]) -> 
 def _check_visible(data_dir: Path) -> None:
     for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
         if any(map(path.is_relative_to, HIDDEN)):
-            raise ConfigError(f"the service cannot access {path}: keep the program, Python and the data out of "
-                              f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
+            raise ConfigError(
+                f"the service cannot access {path}: keep the program, Python and the data out of "
+                f"{', '.join(HIDDEN)} (docs/getting-started/install.md)"
+            )
 
 
 def _next_step(data_dir: DataDir) -> str:
@@ -160,8 +185,9 @@ def _next_step(data_dir: DataDir) -> str:
         steps.insert(0, f"chown -R {USER}: {data_dir.path}")
     if not data_dir.pid_file.exists():
         return ", then ".join([*steps, "systemctl enable --now raftmft"])
-    return ", then ".join(["stop the node", *steps, "systemctl enable --now raftmft"] if steps
-                          else ["systemctl restart raftmft"])
+    return ", then ".join(
+        ["stop the node", *steps, "systemctl enable --now raftmft"] if steps else ["systemctl restart raftmft"]
+    )
 
 
 def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> str:
@@ -178,12 +204,19 @@ def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> st
         return "no drill is scheduled on this host"
     when = " ".join(when.split())
     if subprocess.run(["systemd-analyze", "calendar", "--", when], capture_output=True).returncode:
-        raise ConfigError(f"--schedule {when!r} is not a calendar expression of systemd.time(7); give monthly, 'Sun "
-                          "03:00', or off")
+        raise ConfigError(
+            f"--schedule {when!r} is not a calendar expression of systemd.time(7); give monthly, 'Sun 03:00', or off"
+        )
     if (link := _current_link()) and not link.exists():
         _select_build()
-    _write({TIMER: _fitted(TIMER, OnCalendar=when), DRILL: _fitted(
-        DRILL, User=str(data_dir.stat().st_uid), ExecStart=_command("drill", *words, f"--data-dir={data_dir}"))})
+    _write(
+        {
+            TIMER: _fitted(TIMER, OnCalendar=when),
+            DRILL: _fitted(
+                DRILL, User=str(data_dir.stat().st_uid), ExecStart=_command("drill", *words, f"--data-dir={data_dir}")
+            ),
+        }
+    )
     _run("systemctl", "enable", "--now", TIMER)
     return f"the drill is scheduled ({when}); systemctl list-timers {TIMER} shows the next run"
 
@@ -192,8 +225,11 @@ def _scheduled_drill() -> dict[str, str]:
     """Returns the unit of a scheduled drill, if any, changed to run this installation instead of an earlier one."""
     if not (UNITS / DRILL).is_file():
         return {}
-    return {DRILL: re.sub(r"(?m)^ExecStart=.*? drill ", lambda _: f"ExecStart={_command('drill')} ",
-                          (UNITS / DRILL).read_text())}
+    return {
+        DRILL: re.sub(
+            r"(?m)^ExecStart=.*? drill ", lambda _: f"ExecStart={_command('drill')} ", (UNITS / DRILL).read_text()
+        )
+    }
 
 
 def _current_link() -> Path | None:
@@ -221,8 +257,9 @@ def _select_build() -> None:
 
 def _fitted(name: str, **values: str) -> str:
     lines = (files("raftmft") / "units" / name).read_text().splitlines()
-    return "".join(f"{key}={values[key]}\n" if (key := line.partition("=")[0]) in values else f"{line}\n"
-                   for line in lines)
+    return "".join(
+        f"{key}={values[key]}\n" if (key := line.partition("=")[0]) in values else f"{line}\n" for line in lines
+    )
 
 
 def _command(*words: str) -> str:
@@ -264,13 +301,19 @@ def _write(units: dict[str, str]) -> None:
         if (UNITS / name).is_file() and (UNITS / name).read_bytes() != text.encode():
             shutil.copy(UNITS / name, UNITS / f"{name}.old")
             if dropped := _lost_directives((UNITS / name).read_text(errors="replace"), text):
-                click.echo(f"Warning: the new {name} changes or omits {', '.join(dropped)}; to keep a line, copy it "
-                           f"from {UNITS / name}.old with systemctl edit {name}", err=True)
+                click.echo(
+                    f"Warning: the new {name} changes or omits {', '.join(dropped)}; to keep a line, copy it "
+                    f"from {UNITS / name}.old with systemctl edit {name}",
+                    err=True,
+                )
         write_file(UNITS / name, text.encode(), mode=0o644)
         for drop_in in sorted(UNITS.glob(f"{name}.d/*.conf")):
             if drop_in.is_file() and exec_start(drop_in.read_text(errors="replace")):
-                click.echo(f"Warning: {drop_in} overrides this unit's program and options; to use them, remove "
-                           "ExecStart= there", err=True)
+                click.echo(
+                    f"Warning: {drop_in} overrides this unit's program and options; to use them, remove "
+                    "ExecStart= there",
+                    err=True,
+                )
     if Path("/run/systemd/system").is_dir():
         _run("systemctl", "daemon-reload")
 

@@ -16,11 +16,21 @@ def token() -> None:
 
 
 @token.command(epilog="Example: raftmft token create --ttl 30m > join.token")
-@click.option("--ttl", type=Duration(MAX_TTL_MS // 86_400_000), default="1h", show_default=True,
-              help="How long the token is valid, such as 30m or 2d.")
-@click.option("--mode", type=click.Choice(JOIN_MODES), default="active", show_default=True,
-              help="The mode of the new member. A standby serves sessions only when no active member can. A witness "
-                   "votes but stores no content.")
+@click.option(
+    "--ttl",
+    type=Duration(MAX_TTL_MS // 86_400_000),
+    default="1h",
+    show_default=True,
+    help="How long the token is valid, such as 30m or 2d.",
+)
+@click.option(
+    "--mode",
+    type=click.Choice(JOIN_MODES),
+    default="active",
+    show_default=True,
+    help="The mode of the new member. A standby serves sessions only when no active member can. A witness "
+    "votes but stores no content.",
+)
 def create(client: Client, output: str, ttl: int, mode: str) -> None:
     """Create a token that lets one host join.
 
@@ -28,6 +38,7 @@ def create(client: Client, output: str, ttl: int, mode: str) -> None:
     """
     value = client.call("POST", "/api/v1/join-tokens", {"ttl_s": ttl, "mode": mode})
     exit_if_json(output, value)
-    click.echo(f"Valid for one host until {value['expires']}. On that host, run: raftmft join --token-file "
-               "FILE", err=True)
+    click.echo(
+        f"Valid for one host until {value['expires']}. On that host, run: raftmft join --token-file FILE", err=True
+    )
     click.echo(value["token"])

@@ -32,7 +32,7 @@ def arguments_of(unit: str, *command: str) -> list[str]:
     """Returns the words that follow `command` in a unit's ExecStart=. Raises ValueError."""
     words = shlex.split(exec_start(unit))
     for end in range(len(command), len(words) + 1):
-        if tuple(words[end - len(command):end]) == command:
+        if tuple(words[end - len(command) : end]) == command:
             return list(map(_literal, words[end:]))
     raise ValueError(f"it does not call raftmft {' '.join(command)}")
 

@@ -29,8 +29,15 @@ def link() -> None:
 @click.option("--search", metavar="TEXT", help="Only links with this text in an address or in a file's name.")
 @click.option("--before", metavar="ID", type=click.IntRange(min=1), help="Only links that are older than this one.")
 @click.option("--limit", type=click.IntRange(min=1), help=f"The maximum number of links. Default: {DEFAULT_LIMIT}.")
-def list_links(client: Client, output: str, user: str | None, has_ended: bool, search: str | None, before: int | None,
-               limit: int | None) -> None:
+def list_links(
+    client: Client,
+    output: str,
+    user: str | None,
+    has_ended: bool,
+    search: str | None,
+    before: int | None,
+    limit: int | None,
+) -> None:
     """List the active links, oldest first.
 
     With --all, --search, --before or --limit, the list includes ended links, and begins with the newest.
@@ -45,9 +52,22 @@ def list_links(client: Client, output: str, user: str | None, has_ended: bool, s
         if len(page) < PAGE_LINKS:
             break
     exit_if_json(output, links)
-    print_table(("id", "user", "kind", "path", "expires", "protection", "used", "problem"), [
-        (one["id"], one["user"], one["kind"], one["path"], one["expires"], _protection(one), _use(one), one["problem"])
-        for one in links])
+    print_table(
+        ("id", "user", "kind", "path", "expires", "protection", "used", "problem"),
+        [
+            (
+                one["id"],
+                one["user"],
+                one["kind"],
+                one["path"],
+                one["expires"],
+                _protection(one),
+                _use(one),
+                one["problem"],
+            )
+            for one in links
+        ],
+    )
     affected: dict[str, list[int]] = {}
     for one in links:
         for warning in one.get("warnings", ()):
@@ -67,10 +87,22 @@ def _list_history(client: Client, output: str, before: int | None, limit: int, *
     if before:
         click.echo(f"note: there may be older links; add --before {before}", err=True)
     exit_if_json(output, links)
-    print_table(("id", "user", "kind", "files", "created", "recipients", "used", "state"), [
-        (one["id"], _owner(one), one["kind"], _subject(one), one["created"],
-         ", ".join(recipient["email"] for recipient in one["recipients"]), _use(one),
-         (one["end_reason"] or "active").replace("_", " ")) for one in links])
+    print_table(
+        ("id", "user", "kind", "files", "created", "recipients", "used", "state"),
+        [
+            (
+                one["id"],
+                _owner(one),
+                one["kind"],
+                _subject(one),
+                one["created"],
+                ", ".join(recipient["email"] for recipient in one["recipients"]),
+                _use(one),
+                (one["end_reason"] or "active").replace("_", " "),
+            )
+            for one in links
+        ],
+    )
 
 
 @link.command(epilog="Example: raftmft link show 4711")
@@ -82,21 +114,37 @@ def show(client: Client, output: str, number: int, page: int | None) -> None:
     ID is a number from 'raftmft link list'. The link's URL cannot be shown, because only a hash of it is stored.
     """
     one = client.get(f"/api/v1/links/{number}", page=page)
-    facts = {"link": f"{one['id']} ({one['kind']})", "user": _owner(one), one["type"]: one["path"],
-             "selected": one.get("selected") and counted(one["selected"], "entry", "entries"),
-             "size limit": one.get("max_bytes") and size_text(one["max_bytes"]),
-             "location": one["location"], "created": one["created"], "expires": one["expires"],
-             "protection": _protection(one), "addresses": ", ".join(one["emails"]), "used": _use(one),
-             "last used": one["last_used"] or "never", "ended": one.get("ended"), "problem": one["problem"]}
+    facts = {
+        "link": f"{one['id']} ({one['kind']})",
+        "user": _owner(one),
+        one["type"]: one["path"],
+        "selected": one.get("selected") and counted(one["selected"], "entry", "entries"),
+        "size limit": one.get("max_bytes") and size_text(one["max_bytes"]),
+        "location": one["location"],
+        "created": one["created"],
+        "expires": one["expires"],
+        "protection": _protection(one),
+        "addresses": ", ".join(one["emails"]),
+        "used": _use(one),
+        "last used": one["last_used"] or "never",
+        "ended": one.get("ended"),
+        "problem": one["problem"],
+    }
     recipients = [("recipient", _recipient(recipient)) for recipient in one.get("recipients", ())]
     lines = [*facts.items(), *recipients, *(("warning", warning) for warning in one.get("warnings", ()))]
     if one["kind"] == "share":
         lines += [("offered", f"{file['path']} ({size_text(file['size'])})") for file in one.get("files", ())]
-    lines += [("downloaded" if one["kind"] == "share" else "uploaded",
-               f"{use['time']} {use['path']} by {visitor_text(use['email'], use['name'])}")
-              for use in one.get("uses", ())]
-    lines += [("note", one.get("files_truncated") and "not all files of this link are on record"),
-              ("note", one.get("more") and f"there are more files or uses; add --page {(page or 1) + 1}")]
+    lines += [
+        (
+            "downloaded" if one["kind"] == "share" else "uploaded",
+            f"{use['time']} {use['path']} by {visitor_text(use['email'], use['name'])}",
+        )
+        for use in one.get("uses", ())
+    ]
+    lines += [
+        ("note", one.get("files_truncated") and "not all files of this link are on record"),
+        ("note", one.get("more") and f"there are more files or uses; add --page {(page or 1) + 1}"),
+    ]
     say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
 
 
@@ -121,11 +169,16 @@ def exposed(client: Client, output: str) -> None:
     """
     directories = client.get("/api/v1/exposed-sendings")["directories"]
     exit_if_json(output, directories)
-    print_table(("location", "owners", "readable by"),
-                [(one["location"], ", ".join(one["owners"]), one["readers"]) for one in directories])
+    print_table(
+        ("location", "owners", "readable by"),
+        [(one["location"], ", ".join(one["owners"]), one["readers"]) for one in directories],
+    )
     if directories:
-        click.echo("Ask the owners to move or delete these files, or change the grants. 'raftmft transfer list' shows "
-                   "who has downloaded them.", err=True)
+        click.echo(
+            "Ask the owners to move or delete these files, or change the grants. 'raftmft transfer list' shows "
+            "who has downloaded them.",
+            err=True,
+        )
 
 
 def _subject(one: dict[str, Any]) -> str:

@@ -16,8 +16,9 @@ from raftmft.errors import RaftmftError
 from raftmft.text.display import actor_text, counted, one_line
 
 MAX_RECEIPT_BYTES = 4 << 20
-_file_option = click.option("--file", "target", type=click.Path(dir_okay=False),
-                            help="The file to write.  [default: standard output]")
+_file_option = click.option(
+    "--file", "target", type=click.Path(dir_okay=False), help="The file to write.  [default: standard output]"
+)
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft transfer receipt 1042 --file receipt.html")
@@ -39,10 +40,19 @@ def receipt(client: Client, output: str, transfer_id: str, target: str | None) -
 
 @click.command(epilog="Example: raftmft transfer verify receipt.html --key audit.pub --file orders.csv")
 @click.argument("source", metavar="RECEIPT")
-@click.option("--key", "key_file", metavar="FILE", required=True,
-              help="File with the issuer's public key, as 'raftmft audit key' prints it.")
-@click.option("--file", "content", type=click.File("rb"),
-              help="Also check that this file has the size and the digest in the receipt.")
+@click.option(
+    "--key",
+    "key_file",
+    metavar="FILE",
+    required=True,
+    help="File with the issuer's public key, as 'raftmft audit key' prints it.",
+)
+@click.option(
+    "--file",
+    "content",
+    type=click.File("rb"),
+    help="Also check that this file has the size and the digest in the receipt.",
+)
 @output_option
 def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -> None:
     """Verify a receipt, without contacting a node.
@@ -60,27 +70,51 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
     who = actor_text(transfer["user"], *map(transfer.get, ("link", "visitor_email", "visitor_name")))
     origin = transfer.get("pulled_from")
     pulled = [f"the job {origin['job']} fetched it from {origin['path']} on {origin['connection']}"] if origin else []
-    lines = [f"the receipt is genuine: {checkpoint['cluster']} signed it at {checkpoint['time']}",
-             f"{who} {transfer['kind']}ed {transfer['path']} ({size}) at {transfer['time']}", *pulled,
-             f"{transfer['algorithm']} digest: {transfer['digest'] or 'not recorded'}",
-             *["your file has this size and digest"] * (content is not None)]
-    say(output, {"ok": True, "transfer": transfer, "checkpoint": checkpoint, "file_checked": content is not None},
-        "\n".join(map(one_line, lines)))
+    lines = [
+        f"the receipt is genuine: {checkpoint['cluster']} signed it at {checkpoint['time']}",
+        f"{who} {transfer['kind']}ed {transfer['path']} ({size}) at {transfer['time']}",
+        *pulled,
+        f"{transfer['algorithm']} digest: {transfer['digest'] or 'not recorded'}",
+        *["your file has this size and digest"] * (content is not None),
+    ]
+    say(
+        output,
+        {"ok": True, "transfer": transfer, "checkpoint": checkpoint, "file_checked": content is not None},
+        "\n".join(map(one_line, lines)),
+    )
 
 
-@click.command(cls=NodeCommand,
-               epilog="Example: raftmft transfer report --user acme --period week --zone Europe/Berlin")
+@click.command(
+    cls=NodeCommand, epilog="Example: raftmft transfer report --user acme --period week --zone Europe/Berlin"
+)
 @click.option("--user", metavar="NAME", help="Report on this partner.")
 @click.option("--group", metavar="NAME", help="Report on each user of this group.")
-@click.option("--period", type=click.Choice(["day", "week"]), default="day", show_default=True,
-              help="A calendar day, or a week from Monday to Sunday.")
-@click.option("--date", metavar="DATE",
-              help="A day in the period, such as 2026-01-31 or today.  [default: the last complete period]")
-@click.option("--zone", metavar="ZONE", default="UTC", show_default=True,
-              help="The time zone in which days begin, such as Europe/Berlin.")
-@click.option("--format", "form", type=click.Choice(["table", "csv", "html", "json"]),
-              help="csv: one row for each partner. html: a page to print or send.  [default: by the extension of "
-                   "--file, or else as -o]")
+@click.option(
+    "--period",
+    type=click.Choice(["day", "week"]),
+    default="day",
+    show_default=True,
+    help="A calendar day, or a week from Monday to Sunday.",
+)
+@click.option(
+    "--date",
+    metavar="DATE",
+    help="A day in the period, such as 2026-01-31 or today.  [default: the last complete period]",
+)
+@click.option(
+    "--zone",
+    metavar="ZONE",
+    default="UTC",
+    show_default=True,
+    help="The time zone in which days begin, such as Europe/Berlin.",
+)
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["table", "csv", "html", "json"]),
+    help="csv: one row for each partner. html: a page to print or send.  [default: by the extension of "
+    "--file, or else as -o]",
+)
 @_file_option
 def report(client: Client, output: str, form: str | None, target: str | None, **query: str | None) -> None:
     """Report each partner's volumes, failures and misses.
@@ -101,8 +135,12 @@ def report(client: Client, output: str, form: str | None, target: str | None, **
     elif form == "json" and target is None:
         print_json(value)
     else:
-        formatters = {"csv": formats.as_csv, "html": formats.as_html, "table": formats.as_text,
-                      "json": lambda document: json.dumps(document) + "\n"}
+        formatters = {
+            "csv": formats.as_csv,
+            "html": formats.as_html,
+            "table": formats.as_text,
+            "json": lambda document: json.dumps(document) + "\n",
+        }
         _write(target, formatters[form](value))
     if target is not None:
         count = len(value["partners"])
@@ -113,10 +151,22 @@ def _print_report(value: dict[str, Any]) -> None:
     from raftmft.features.transfers.reports import formats
 
     click.echo(f"{formats.title_of(value)} ({value['zone']})" + ", so far" * (not value["complete"]))
-    print_table(("user", "uploads", "uploaded", "downloads", "downloaded", "pending", "misses", "failures"), [
-        (one["user"], one["uploads"], size_text(one["upload_bytes"]), one["downloads"],
-         size_text(one["download_bytes"]), one["pending"], len(one["misses"]), formats.failures_text(one) or None)
-        for one in value["partners"]])
+    print_table(
+        ("user", "uploads", "uploaded", "downloads", "downloaded", "pending", "misses", "failures"),
+        [
+            (
+                one["user"],
+                one["uploads"],
+                size_text(one["upload_bytes"]),
+                one["downloads"],
+                size_text(one["download_bytes"]),
+                one["pending"],
+                len(one["misses"]),
+                formats.failures_text(one) or None,
+            )
+            for one in value["partners"]
+        ],
+    )
     for one in value["partners"]:
         for line in formats.visitor_lines(one):
             click.echo(one_line(f"the numbers of {one['user']} include, through links, {line}"))

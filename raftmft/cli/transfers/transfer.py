@@ -29,58 +29,98 @@ def transfer() -> None:
 
 def _check_id(text: str | None) -> None:
     if text is not None and parse_id(text) is None:
-        raise click.UsageError(f"'{clipped(text, 64)}' is not the ID of a transfer, such as 1234 or 1234.2; find it "
-                               "with raftmft transfer list --name NAME")
+        raise click.UsageError(
+            f"'{clipped(text, 64)}' is not the ID of a transfer, such as 1234 or 1234.2; find it "
+            "with raftmft transfer list --name NAME"
+        )
 
 
 @transfer.command("list", epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday")
 @click.option("--user", help="Only transfers of this user, also under former names, or through this user's links.")
 @any_holder_option
-@click.option("--visitor", metavar="TEXT",
-              help="Only transfers through links by a recipient or uploader whose address or name contains this text.")
-@click.option("--name", metavar="GLOB",
-              help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
-                   "Case is ignored. An upload is also found by later names, and by files that rules made from it.")
+@click.option(
+    "--visitor",
+    metavar="TEXT",
+    help="Only transfers through links by a recipient or uploader whose address or name contains this text.",
+)
+@click.option(
+    "--name",
+    metavar="GLOB",
+    help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
+    "Case is ignored. An upload is also found by later names, and by files that rules made from it.",
+)
 @click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads.")
 @click.option("--failed", is_flag=True, help="Only transfers that have failed, or whose delivery by a rule has failed.")
 @click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result.")
 @click.option("--folder", help="Only transfers in this shared folder.")
-@click.option("--since", type=Moment(back=True), metavar="TIME",
-              help="Only transfers from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two "
-                   "hours ago.")
-@click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
-              help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its "
-                   "end.")
+@click.option(
+    "--since",
+    type=Moment(back=True),
+    metavar="TIME",
+    help="Only transfers from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two hours ago.",
+)
+@click.option(
+    "--until",
+    type=Moment(WHOLE_DAY, back=True),
+    metavar="TIME",
+    help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its end.",
+)
 @click.option("--before", metavar="ID", help="Only transfers that are older than this one.")
-@click.option("--limit", type=click.IntRange(1, MAX_LIMIT), default=DEFAULT_LIMIT, show_default=True,
-              help="Maximum number of transfers to print.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, MAX_LIMIT),
+    default=DEFAULT_LIMIT,
+    show_default=True,
+    help="Maximum number of transfers to print.",
+)
 def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
     """List uploads and downloads with their results, newest first.
 
     A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused.
     """
     _check_id(filters["before"])
-    page = _complete(client, "/api/v1/transfers", accepts_recent=output != "json",
-                     failed="true" if failed else None, **filters)
+    page = _complete(
+        client, "/api/v1/transfers", accepts_recent=output != "json", failed="true" if failed else None, **filters
+    )
     if not page["next"]:
         note_removed(page)
     note_holders(page)
     exit_if_json(output, page)
-    print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
-        [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), _path(one),
-         _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
-        for one in page["transfers"]])
+    print_table(
+        ("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"),
+        [
+            [
+                one["id"],
+                one["time"],
+                one["kind"],
+                one.get("protocol") or None,
+                _user(one),
+                _path(one),
+                _size(one),
+                _result(one),
+                one["delivery"] or None,
+                clipped(_reason(one), MAX_REASON_CHARS) or None,
+            ]
+            for one in page["transfers"]
+        ],
+    )
     if page["next"]:
         click.echo(f"there are older transfers: continue with --before {page['next']}", err=True)
     elif not page["transfers"] and filters["name"] and not set("*?[") & set(filters["name"]):
-        click.echo(f"no file has exactly this name; to search for a part of a name, use --name "
-                   f"'*{one_line(filters['name'])}*'", err=True)
+        click.echo(
+            f"no file has exactly this name; to search for a part of a name, use --name "
+            f"'*{one_line(filters['name'])}*'",
+            err=True,
+        )
 
 
 @transfer.command(epilog="Example: raftmft transfer show 1234")
 @click.argument("id_", metavar="ID")
-@click.option("--name", metavar="GLOB",
-              help="Only the steps of the files that match, such as one entry of an archive, and of their copies.")
+@click.option(
+    "--name",
+    metavar="GLOB",
+    help="Only the steps of the files that match, such as one entry of an archive, and of their copies.",
+)
 def show(client: Client, output: str, id_: str, name: str | None) -> None:
     """Show a transfer and everything that happened to its file.
 
@@ -95,23 +135,38 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
     first = one["timeline"][0]["transfer"]
     is_whole = not one["more"] and not name and not one.get("limited")
     facts = {
-        "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),
-        "delivery": one["delivery"], "time": one["time"], "user": _user(one), "path": one["path"], "size": _size(one),
-        "digest": one["digest"], "from": one["address"], "protocol": one.get("protocol"), "client": one["client"],
-        "member": one["member"], "upload": first if first != one["id"] else None,
-        "now at": ", ".join(one["locations"]) or (
-            "nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and is_whole else "")}
+        "transfer": f"{one['id']} ({one['kind']})",
+        "result": ": ".join(filter(None, (_result(one), _reason(one)))),
+        "delivery": one["delivery"],
+        "time": one["time"],
+        "user": _user(one),
+        "path": one["path"],
+        "size": _size(one),
+        "digest": one["digest"],
+        "from": one["address"],
+        "protocol": one.get("protocol"),
+        "client": one["client"],
+        "member": one["member"],
+        "upload": first if first != one["id"] else None,
+        "now at": ", ".join(one["locations"])
+        or ("nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and is_whole else ""),
+    }
     for label, value in facts.items():
         if value:
             click.echo(f"{label + ':':<10}{one_line(value)}")
     click.echo()
-    print_table(("time", "step", "state", "what happened"), [
-        [step["time"], step["step"], step["state"], _text(step, one["id"])] for step in one["timeline"]])
+    print_table(
+        ("time", "step", "state", "what happened"),
+        [[step["time"], step["step"], step["state"], _text(step, one["id"])] for step in one["timeline"]],
+    )
     if one.get("limited"):
         click.echo("note: a manager sees only what their own users did with the file", err=True)
     if one["more"]:
-        click.echo("the timeline is too long to show in full; select files with --name, or see raftmft audit query "
-                   "--path for all records", err=True)
+        click.echo(
+            "the timeline is too long to show in full; select files with --name, or see raftmft audit query "
+            "--path for all records",
+            err=True,
+        )
     elif name and not one.get("limited") and len(one["timeline"]) == 1 and not one["locations"]:
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
@@ -130,8 +185,9 @@ def resend(client: Client, output: str, preview: Preview, id_: str, rule: str | 
     _check_id(id_)
     _complete(client, "/api/v1/transfers", limit=1)
     preview.confirm("transfer resend", f"Send transfer {id_} again?", id=id_, rule=rule, force=force)
-    value = client.call("POST", f"/api/v1/transfers/{quote(id_)}/resend", {"rule": rule or "", "force": force},
-                        timeout_s=LIMIT_S)
+    value = client.call(
+        "POST", f"/api/v1/transfers/{quote(id_)}/resend", {"rule": rule or "", "force": force}, timeout_s=LIMIT_S
+    )
     queued = f"{counted(value['files'], 'file')} queued for rule {value['rule']}; see raftmft transfer show {id_}"
     say(output, value, queued if value["rule"] else one_line(f"{value['path']} can be downloaded again"))
 
@@ -141,6 +197,7 @@ def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: 
 
     With `accepts_recent`, it does not wait for records that are older than the whole page.
     """
+
     def must_wait() -> bool:
         if not accepts_recent or not (indexed := answer.get("indexed_since")):
             return bool(answer["indexing"])
@@ -154,14 +211,19 @@ def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: 
             while must_wait():
                 counts = "{done:,} of {total:,} audit records".format(**answer["indexing"])
                 if answer["indexing"]["error"]:
-                    raise RaftmftError(f"the transfer index of this node has only {counts}, and cannot be updated: "
-                                       f"{answer['indexing']['error']}; fix this, or ask another node")
+                    raise RaftmftError(
+                        f"the transfer index of this node has only {counts}, and cannot be updated: "
+                        f"{answer['indexing']['error']}; fix this, or ask another node"
+                    )
                 tell(counts)
                 time.sleep(POLL_S)
                 answer = client.get(path, **query)
     if answer["indexing"]:
-        click.echo(f"warning: this node is still indexing the audit records before {answer['indexed_since']}, so "
-                   "details of transfers that began earlier may be missing", err=True)
+        click.echo(
+            f"warning: this node is still indexing the audit records before {answer['indexed_since']}, so "
+            "details of transfers that began earlier may be missing",
+            err=True,
+        )
     for warning in answer["warnings"] if warns else ():
         click.echo(f"warning: {warning}", err=True)
     return answer

@@ -57,12 +57,17 @@ class AcmeOrders:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._members = members
         self.handlers: Handlers = {
-            AcmeSet: partial(self._apply, self._set), AcmeRenew: partial(self._apply, self._renew),
-            AcmeAssign: partial(self._apply, self._assign), AcmeSave: partial(self._apply, self._save),
-            AcmeIssued: partial(self._apply, self._issued), AcmeFailed: partial(self._apply, self._failed),
-            AcmeNextKey: partial(self._apply, self._next_key), AcmeAccountSave: partial(self._apply, self._account),
+            AcmeSet: partial(self._apply, self._set),
+            AcmeRenew: partial(self._apply, self._renew),
+            AcmeAssign: partial(self._apply, self._assign),
+            AcmeSave: partial(self._apply, self._save),
+            AcmeIssued: partial(self._apply, self._issued),
+            AcmeFailed: partial(self._apply, self._failed),
+            AcmeNextKey: partial(self._apply, self._next_key),
+            AcmeAccountSave: partial(self._apply, self._account),
             AcmeRenewalInfo: partial(self._apply, self._renewal_info),
-            AcmeKeepAccount: partial(self._apply, self._withdraw_account_request)}
+            AcmeKeepAccount: partial(self._apply, self._withdraw_account_request),
+        }
 
     @property
     def _is_upgraded(self) -> bool:
@@ -188,26 +193,39 @@ class AcmeOrders:
             raise Refuse(Code.INVALID, "there is no order for this certificate")
         # The second term prevents a loop of orders if a CA backdates its certificates by most of their lifetime.
         if self._is_upgraded:
-            renew_ms = max(schedule.default_renewal_ms(command.begin_ms, command.end_ms, command.chain),
-                           now_ms + (command.end_ms - now_ms) // 3)
+            renew_ms = max(
+                schedule.default_renewal_ms(command.begin_ms, command.end_ms, command.chain),
+                now_ms + (command.end_ms - now_ms) // 3,
+            )
         else:
             renew_ms = max(command.end_ms - (command.end_ms - command.begin_ms) // 3, (now_ms + command.end_ms) // 2)
         directory, names, key_type, acme.issued_profile = acme.subject
         acme.window, acme.window_error = None, ""
-        acme.certificate = Certificate(directory, names, key_type, command.chain, acme.order.sealed_key,
-                                       command.end_ms, renew_ms)
+        acme.certificate = Certificate(
+            directory, names, key_type, command.chain, acme.order.sealed_key, command.end_ms, renew_ms
+        )
         self._count_certificate(acme)
         acme.job, acme.order, acme.failure, acme.challenges, acme.is_requested = None, None, None, [], False
-        self._audit.admin(f"https acme certificate issued for {clipped(' '.join(names))}, valid until "
-                          f"{iso(command.end_ms)}", member=job.member)
+        self._audit.admin(
+            f"https acme certificate issued for {clipped(' '.join(names))}, valid until {iso(command.end_ms)}",
+            member=job.member,
+        )
 
     def _failed(self, acme: AcmeState, command: AcmeFailed) -> None:
         job = _require_attempt(acme, command.job, command.attempt)
         number = acme.failure.number + 1 if acme.failure else 1
-        backoff_ms = (schedule.backoff_ms(acme, number, self._state.stamp_ms, is_invalid=command.kind == REFUSED)
-                      if self._is_upgraded else schedule.level_13_backoff_ms(number))
-        acme.failure = Failure(number, self._state.stamp_ms, clipped(command.error, MAX_ERROR_CHARS),
-                               clipped(command.advice, MAX_ERROR_CHARS), backoff_ms)
+        backoff_ms = (
+            schedule.backoff_ms(acme, number, self._state.stamp_ms, is_invalid=command.kind == REFUSED)
+            if self._is_upgraded
+            else schedule.level_13_backoff_ms(number)
+        )
+        acme.failure = Failure(
+            number,
+            self._state.stamp_ms,
+            clipped(command.error, MAX_ERROR_CHARS),
+            clipped(command.advice, MAX_ERROR_CHARS),
+            backoff_ms,
+        )
         acme.job, acme.challenges = None, []
         if command.kind == REFUSED:
             acme.order = None

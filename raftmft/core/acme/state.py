@@ -27,8 +27,14 @@ WEEK_MS = 7 * 24 * HOUR_MS
 MAX_REFUSED_PER_HOUR, MAX_ISSUED_PER_WEEK = 5, 5
 """Those of Let's Encrypt. The second applies only there, because a private CA may need several renewals a day."""
 _KEY = "acme"
-_SINCE_LEVEL_14 = ("registration", "sealed_next_key", "is_account_requested", "issued_profile", "window",
-                   "window_error")
+_SINCE_LEVEL_14 = (
+    "registration",
+    "sealed_next_key",
+    "is_account_requested",
+    "issued_profile",
+    "window",
+    "window_error",
+)
 """These fields are stored only while they are set, so that the document of an older cluster does not change."""
 
 
@@ -143,8 +149,14 @@ class AcmeState:
     def read(cls, settings: Settings) -> AcmeState:
         """Returns a copy of the stored state."""
         stored = json.loads(settings.get(_KEY, "{}"))
-        for name, kind in (("certificate", Certificate), ("job", Job), ("order", Order), ("failure", Failure),
-                           ("registration", Registration), ("window", Window)):
+        for name, kind in (
+            ("certificate", Certificate),
+            ("job", Job),
+            ("order", Order),
+            ("failure", Failure),
+            ("registration", Registration),
+            ("window", Window),
+        ):
             stored[name] = kind(*stored[name]) if stored.get(name) else None
         return cls(**stored | {"history": [Record(*one) for one in stored.get("history", ())]})
 
@@ -203,19 +215,32 @@ class AcmeState:
     def limit(self, now_ms: int) -> Limit | None:
         """Returns the limit that prevents an order for longest, or None. ACME must be on."""
         directory, names = self.spec["directory"], self.spec["names"]
-        records = [one for one in self.history
-                   if one.directory == directory and one.time_ms - HOUR_MS <= now_ms < one.until_ms]
+        records = [
+            one for one in self.history if one.directory == directory and one.time_ms - HOUR_MS <= now_ms < one.until_ms
+        ]
         refused = sorted(one.until_ms for one in records if one.kind == REFUSED and set(one.names) & set(names))
         issued = sorted(one.until_ms for one in records if one.kind == ISSUED and one.names == names)
-        limits = [Limit(one.until_ms, "the CA has asked to wait") for one in records
-                  if one.kind == DELAYED and one.names == names]
+        limits = [
+            Limit(one.until_ms, "the CA has asked to wait")
+            for one in records
+            if one.kind == DELAYED and one.names == names
+        ]
         if len(refused) >= MAX_REFUSED_PER_HOUR:
-            limits.append(Limit(refused[-MAX_REFUSED_PER_HOUR],
-                                f"{MAX_REFUSED_PER_HOUR} validations have failed within an hour"))
+            limits.append(
+                Limit(refused[-MAX_REFUSED_PER_HOUR], f"{MAX_REFUSED_PER_HOUR} validations have failed within an hour")
+            )
         # Let's Encrypt exempts a replacement that it has asked for.
-        is_exempt = (self.window and self.window.start_ms <= now_ms and self.certificate
-                     and self.certificate[:2] == (directory, names))
+        is_exempt = (
+            self.window
+            and self.window.start_ms <= now_ms
+            and self.certificate
+            and self.certificate[:2] == (directory, names)
+        )
         if len(issued) >= MAX_ISSUED_PER_WEEK and directory == LETS_ENCRYPT and not is_exempt:
-            limits.append(Limit(issued[-MAX_ISSUED_PER_WEEK],
-                                f"Let's Encrypt issues only {MAX_ISSUED_PER_WEEK} certificates a week for these names"))
+            limits.append(
+                Limit(
+                    issued[-MAX_ISSUED_PER_WEEK],
+                    f"Let's Encrypt issues only {MAX_ISSUED_PER_WEEK} certificates a week for these names",
+                )
+            )
         return max(limits, default=None)

@@ -56,8 +56,10 @@ def key_of(certificate: Certificate, unseal: Unseal) -> bytes:
 
 def expiry_notice(partner: Partner, certificate: Certificate) -> str:
     """Explains that a partner's certificate is no longer used."""
-    return (f"the partner's certificate {certificate.fingerprint[:16]} expired on {iso(certificate.end_ms)[:10]}; add "
-            f"its new one, or run raftmft as2 partner set {partner.name} --allow-expired")
+    return (
+        f"the partner's certificate {certificate.fingerprint[:16]} expired on {iso(certificate.end_ms)[:10]}; add "
+        f"its new one, or run raftmft as2 partner set {partner.name} --allow-expired"
+    )
 
 
 def agreement_of(profiles: ProfileStore, partner: Partner, unseal: Unseal, now_ms: int) -> Agreement:
@@ -67,12 +69,27 @@ def agreement_of(profiles: ProfileStore, partner: Partner, unseal: Unseal, now_m
     ordered = sorted(identity.certificates, key=lambda one: one is not signer)
     ours = {one.der: key for one in ordered if (key := key_of(one, unseal))}
     if signer is not None and signer.der not in ours:
-        raise RaftmftError(f"the private key of the AS2 identity {identity.name} is unavailable; see raftmft as2 "
-                           "identity show")
+        raise RaftmftError(
+            f"the private key of the AS2 identity {identity.name} is unavailable; see raftmft as2 identity show"
+        )
     return Agreement(
-        partner.name, identity.as2_id, partner.as2_id, tuple(ours), tuple(ours.values()),
-        partner.verifiers(now_ms), recipient.der if recipient and partner.accepts(recipient, now_ms) else b"",
-        tuple((one.der, expiry_notice(partner, one)) for one in partner.certificates
-              if not partner.accepts(one, now_ms)),
-        partner.user, partner.directory, partner.mdn_url, partner.mdn_ca, partner.allow_unsigned,
-        partner.allow_unencrypted, partner.legacy_algorithms, partner.max_size, partner.if_exists)
+        partner.name,
+        identity.as2_id,
+        partner.as2_id,
+        tuple(ours),
+        tuple(ours.values()),
+        partner.verifiers(now_ms),
+        recipient.der if recipient and partner.accepts(recipient, now_ms) else b"",
+        tuple(
+            (one.der, expiry_notice(partner, one)) for one in partner.certificates if not partner.accepts(one, now_ms)
+        ),
+        partner.user,
+        partner.directory,
+        partner.mdn_url,
+        partner.mdn_ca,
+        partner.allow_unsigned,
+        partner.allow_unencrypted,
+        partner.legacy_algorithms,
+        partner.max_size,
+        partner.if_exists,
+    )

@@ -51,8 +51,16 @@ class Target(NamedTuple):
 class Arrivals:
     """Checks and applies As2Receive and As2Repeat. `inner` has the outermost handlers of uploads."""
 
-    def __init__(self, context: Context, fs: FsDomain, inspection: Inspection, profiles: ProfileStore,
-                 messages: MessageStore, outbox: MdnOutbox, inner: Handlers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        inspection: Inspection,
+        profiles: ProfileStore,
+        messages: MessageStore,
+        outbox: MdnOutbox,
+        inner: Handlers,
+    ) -> None:
         self._state, self._namespace, self._uploads = context.state, fs.namespace, fs.uploads
         self._renaming, self._inspection, self._inner = fs.renaming, inspection, inner
         self._profiles, self._messages, self._outbox = profiles, messages, outbox
@@ -103,8 +111,19 @@ class Arrivals:
         who, resolved, scope = target.who, target.resolved, self._inspection.scope
         if not scope.is_on:
             return None
-        upload = Upload(0, who.session, who.uid, resolved.parent, resolved.name, resolved.inode, base=0, truncate=1,
-                        exclusive=0, append=0, mode=FILE_MODE)
+        upload = Upload(
+            0,
+            who.session,
+            who.uid,
+            resolved.parent,
+            resolved.name,
+            resolved.inode,
+            base=0,
+            truncate=1,
+            exclusive=0,
+            append=0,
+            mode=FILE_MODE,
+        )
         sent_names = [] if target.unnumbered == resolved.name else [target.unnumbered]
         case = scope.of_upload(who, upload, content, digest, sent_names)
         return self._inspection.awaited(Publish(who.session, 0, content, 0), upload, case) if case.rules else None
@@ -116,8 +135,19 @@ class Arrivals:
         self._uploads.check_content(body, command.placement)
         if "refused" in (value := self._publish(command, target)):
             return value
-        message = Message(IN, target.partner.name, arrival.our_id, arrival.their_id, arrival.message_id, arrival.mic,
-                          arrival.name, command.manifest.size, command.digest, RECEIVED, protection=arrival.protection)
+        message = Message(
+            IN,
+            target.partner.name,
+            arrival.our_id,
+            arrival.their_id,
+            arrival.message_id,
+            arrival.mic,
+            arrival.name,
+            command.manifest.size,
+            command.digest,
+            RECEIVED,
+            protection=arrival.protection,
+        )
         kept = Body(body, target.resolved.tree) if command.keeps_body else None
         self._messages.add(message, arrival.signed, kept, command.mdn, **_audited(target.who))
         self._profiles.note_folder(target.partner, self._namespace.view(target.who.user))
@@ -156,8 +186,11 @@ class Arrivals:
         who, partner = session_of(self._state, session), self._profiles.find(arrival.our_id, arrival.their_id)
         if partner is None or partner.uid != who.uid:
             raise Refuse(Code.CONFLICT, _CHANGED)
-        is_trusted = partner.allow_unsigned if arrival.signed is None else any(
-            one.der == arrival.signed.certificate for one in partner.certificates)
+        is_trusted = (
+            partner.allow_unsigned
+            if arrival.signed is None
+            else any(one.der == arrival.signed.certificate for one in partner.certificates)
+        )
         if not is_trusted:
             raise Refuse(Code.CONFLICT, _CHANGED)
         return who, partner
@@ -170,7 +203,7 @@ class Arrivals:
 
     def _final_name(self, sent: bytes) -> bytes:
         """Changes a temporary name, because rules would wait for a rename that an AS2 sender cannot make."""
-        short = sent[:MAX_NAME_BYTES - len(FINAL_SUFFIX) - 1].decode(errors="ignore").encode()
+        short = sent[: MAX_NAME_BYTES - len(FINAL_SUFFIX) - 1].decode(errors="ignore").encode()
         for name in (sent, b"_" + sent, short + FINAL_SUFFIX, b"_" + short + FINAL_SUFFIX):
             if len(name) <= MAX_NAME_BYTES and not self._namespace.fresh.is_temporary(name):
                 return name

@@ -23,6 +23,7 @@ class Proof:
     is_canonical: bool = False
     is_base64: bool = False
 
+
 ANY_VERSION = -1
 
 

@@ -41,16 +41,21 @@ class Evidence:
         return {}
 
     def _export(self, command: As2Export) -> dict[str, Any]:
-        self._context.audit.admin(f"as2 message export {command.message}" + " --no-content" * (not command.has_content),
-                                  actor=command.actor)
+        self._context.audit.admin(
+            f"as2 message export {command.message}" + " --no-content" * (not command.has_content), actor=command.actor
+        )
         return {}
 
     def _expire(self, _: As2Expire) -> dict[str, Any]:
         if self._context.settings.is_paused:
             return {"more": False}
         due_ms, records_due_ms = cutoffs_ms(self._context.options, self._fs.namespace.gate.policies.clock_ms())
-        due = self._rows("SELECT version, tree IN (SELECT tree FROM holds) FROM as2_contents WHERE clock_ms <= ? "
-                         "ORDER BY clock_ms, version LIMIT ?", due_ms, MAX_EXPIRED)
+        due = self._rows(
+            "SELECT version, tree IN (SELECT tree FROM holds) FROM as2_contents WHERE clock_ms <= ? "
+            "ORDER BY clock_ms, version LIMIT ?",
+            due_ms,
+            MAX_EXPIRED,
+        )
         held, bodies = ([version for version, is_held in due if is_held == wanted] for wanted in (True, False))
         for_ids = self._context.state.for_ids
         for_ids("UPDATE as2_contents SET clock_ms = ? WHERE version IN ({ids})", held, due_ms + RECHECK_MS)

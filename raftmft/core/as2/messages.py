@@ -28,9 +28,12 @@ RECEIVED, SENDING, AWAITING, CONFIRMED, SENT, FAILED = "received", "sending", "a
 STATES = (RECEIVED, SENDING, AWAITING, CONFIRMED, SENT, FAILED)
 """An incoming message is always RECEIVED. SENT means delivered without an MDN that proves it."""
 KEPT, NOT_KEPT, UNINSPECTED, RECALLED = "kept", "none", "uninspected", "recalled"
-CONTENT_STATES = {KEPT: "kept as evidence", NOT_KEPT: "not kept (it has expired, or was a private result of a rule)",
-                  UNINSPECTED: "withheld because the file has not passed inspection",
-                  RECALLED: "withheld because an administrator has removed the file"}
+CONTENT_STATES = {
+    KEPT: "kept as evidence",
+    NOT_KEPT: "not kept (it has expired, or was a private result of a rule)",
+    UNINSPECTED: "withheld because the file has not passed inspection",
+    RECALLED: "withheld because an administrator has removed the file",
+}
 MAX_DETAIL_CHARS = 500
 MAX_RECALLED = 1000
 MAX_SEARCHED = 10_000
@@ -93,8 +96,18 @@ class MessageStore:
 
     def find(self, direction: str, our_id: str, their_id: str, message_id: str) -> Message | None:
         """Returns the message with these IDs."""
-        return next(iter(self.select("message_id = ? AND their_id = ? AND our_id = ? AND direction = ?",
-                                     message_id, their_id, our_id, direction)), None)
+        return next(
+            iter(
+                self.select(
+                    "message_id = ? AND their_id = ? AND our_id = ? AND direction = ?",
+                    message_id,
+                    their_id,
+                    our_id,
+                    direction,
+                )
+            ),
+            None,
+        )
 
     def select(self, where: str, *values: Any) -> list[Message]:
         """Returns the messages that match an SQL condition."""
@@ -110,24 +123,43 @@ class MessageStore:
         indexed = [column for column in ("message_id", "partner", "state") if column in equal][:1]
         scope = "".join(f"{column} = ? AND " for column in indexed) + "id < ?"
         values = (*map(equal.pop, indexed), before)
-        ((last,),) = self._rows(f"SELECT id FROM as2_messages WHERE {scope} ORDER BY id DESC LIMIT 1 OFFSET ?",
-                                *values, MAX_SEARCHED) or [(0,)]
+        ((last,),) = self._rows(
+            f"SELECT id FROM as2_messages WHERE {scope} ORDER BY id DESC LIMIT 1 OFFSET ?", *values, MAX_SEARCHED
+        ) or [(0,)]
         others = "".join(f" AND +{column} = ?" for column in equal)
-        found = self.select(f"{scope}{others} AND id >= ? AND (name = ? OR lower(name) GLOB lower(?)) "
-                            "ORDER BY id DESC LIMIT ?", *values, *equal.values(), last, name, name, limit + 1)
+        found = self.select(
+            f"{scope}{others} AND id >= ? AND (name = ? OR lower(name) GLOB lower(?)) ORDER BY id DESC LIMIT ?",
+            *values,
+            *equal.values(),
+            last,
+            name,
+            name,
+            limit + 1,
+        )
         return found[:limit], found[limit - 1].id if len(found) > limit else last or None
 
     def has_body(self, digest: str) -> bool:
         """Returns whether an export could contain the file with this digest."""
-        return bool(digest and self._rows("SELECT 1 FROM as2_contents WHERE mark = ? AND withheld = '' LIMIT 1",
-                                          _mark(EMPTY, digest)))
+        return bool(
+            digest
+            and self._rows("SELECT 1 FROM as2_contents WHERE mark = ? AND withheld = '' LIMIT 1", _mark(EMPTY, digest))
+        )
 
     def remaining_in(self, path: str) -> list[str]:
         """Returns a line for a preview if bodies outlive the files of a home or folder."""
-        is_kept = self._rows("SELECT 1 FROM as2_contents WHERE tree IN (SELECT uid FROM users WHERE name = ?1 UNION "
-                             "SELECT id FROM folders WHERE ':' || name = ?1) LIMIT 1", path.strip("/"))
-        return ["The content of AS2 messages is kept as evidence, even after its files are deleted; see the option "
-                f"{AS2_KEEP_CONTENT_KEY}."] if is_kept else []
+        is_kept = self._rows(
+            "SELECT 1 FROM as2_contents WHERE tree IN (SELECT uid FROM users WHERE name = ?1 UNION "
+            "SELECT id FROM folders WHERE ':' || name = ?1) LIMIT 1",
+            path.strip("/"),
+        )
+        return (
+            [
+                "The content of AS2 messages is kept as evidence, even after its files are deleted; see the option "
+                f"{AS2_KEEP_CONTENT_KEY}."
+            ]
+            if is_kept
+            else []
+        )
 
     def exist(self) -> bool:
         """Returns whether there is any message."""
@@ -135,26 +167,33 @@ class MessageStore:
 
     def content_bytes(self) -> int:
         """Returns the size of all bodies and packs, including the bodies that share their chunks with a file."""
-        return sum(size for size, in self._rows("SELECT content_bytes FROM as2_totals"))
+        return sum(size for (size,) in self._rows("SELECT content_bytes FROM as2_totals"))
 
     def body_of(self, message: Message) -> Body | None:
         """Returns a message's body, if it is kept."""
         for tree, withheld, *content in self._rows(
-                "SELECT tree, withheld, size, depth, ids FROM as2_contents WHERE message = ?", message.id):
+            "SELECT tree, withheld, size, depth, ids FROM as2_contents WHERE message = ?", message.id
+        ):
             return Body(Manifest(*content), tree, withheld)
         return None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, message: Message, signed: Proof | None, body: Body | None, mdn: Proof | None = None,
-            **audited: Any) -> Message:
+    def add(
+        self, message: Message, signed: Proof | None, body: Body | None, mdn: Proof | None = None, **audited: Any
+    ) -> Message:
         """Adds a message that `find` does not know. An entry can add only one, after it has stored the file.
 
         `audited` has further fields of the audit record, such as `user`, `member` and `address`.
         """
         state = self._state
-        message = message._replace(id=state.index, time_ms=state.now_ms, state_ms=state.now_ms,
-                                   signed=self.proofs.add(signed, SIGNED_PART), mdn=self.proofs.add(mdn, MDN),
-                                   clock_ms=self._policies.clock_ms())
+        message = message._replace(
+            id=state.index,
+            time_ms=state.now_ms,
+            state_ms=state.now_ms,
+            signed=self.proofs.add(signed, SIGNED_PART),
+            mdn=self.proofs.add(mdn, MDN),
+            clock_ms=self._policies.clock_ms(),
+        )
         self._rows(f"INSERT INTO as2_messages ({_COLUMNS}) VALUES ({','.join('?' * len(message))})", *message)
         self._keep(message, body)
         self.record(message, f"{message.state}: MIC {message.mic}", **audited)
@@ -168,17 +207,24 @@ class MessageStore:
         self._rows("DELETE FROM as2_contents WHERE message = ?", message.id)
         self._keep(message, body)
         self.record(message, f"changed: MIC {message.mic}", **audited)
-        return self._update(message, mic=message.mic, name=message.name, size_bytes=message.size_bytes,
-                            digest=message.digest, protection=message.protection,
-                            signed=self.proofs.add(signed, SIGNED_PART))
+        return self._update(
+            message,
+            mic=message.mic,
+            name=message.name,
+            size_bytes=message.size_bytes,
+            digest=message.digest,
+            protection=message.protection,
+            signed=self.proofs.add(signed, SIGNED_PART),
+        )
 
     def repeat(self, message: Message, **audited: Any) -> Message:
         """Records that a message was received or sent again."""
         self.record(message, "repeated", **audited)
         return self._update(message, repeats=message.repeats + 1, repeated_ms=self._state.now_ms)
 
-    def set_state(self, message: Message, state: str, detail: str = "", mdn: Proof | None = None,
-                  **audited: Any) -> Message:
+    def set_state(
+        self, message: Message, state: str, detail: str = "", mdn: Proof | None = None, **audited: Any
+    ) -> Message:
         """Changes a message's state. `mdn` replaces the stored MDN."""
         detail = clipped(detail, MAX_DETAIL_CHARS)
         if mdn is not None:
@@ -192,8 +238,14 @@ class MessageStore:
     def record(self, message: Message, outcome: str, **audited: Any) -> None:
         """Writes an audit record about a message."""
         party = f"{'from' if message.direction == IN else 'to'} {message.partner}"
-        self._audit.record(AS2, target=f"message {message.id} {party}: <{message.message_id}>", outcome=outcome,
-                           size=message.size_bytes, digest=message.digest, **audited)
+        self._audit.record(
+            AS2,
+            target=f"message {message.id} {party}: <{message.message_id}>",
+            outcome=outcome,
+            size=message.size_bytes,
+            digest=message.digest,
+            **audited,
+        )
 
     def release(self, pending: int) -> None:
         """Notes that a pending file, which may have come in a message, has passed its inspection."""
@@ -202,20 +254,37 @@ class MessageStore:
     def recall(self, content: Manifest, digest: str) -> None:
         """Withholds the bodies of the latest messages that have carried a recalled file."""
         for mark in (_mark(content, digest), _mark(content, "")):
-            self._rows("UPDATE as2_contents SET withheld = ? WHERE version IN (SELECT version FROM as2_contents "
-                       "WHERE mark = ? ORDER BY version DESC LIMIT ?)", RECALLED, mark, MAX_RECALLED)
+            self._rows(
+                "UPDATE as2_contents SET withheld = ? WHERE version IN (SELECT version FROM as2_contents "
+                "WHERE mark = ? ORDER BY version DESC LIMIT ?)",
+                RECALLED,
+                mark,
+                MAX_RECALLED,
+            )
 
     def _keep(self, message: Message, body: Body | None) -> None:
         if body is not None and self._options.get(AS2_KEEP_CONTENT_KEY):
             content = body.content
             withheld = UNINSPECTED if self._rows("SELECT 1 FROM held WHERE id = ?", message.id) else body.withheld
-            self._rows("INSERT INTO as2_contents VALUES (?,?,?,?,?,?,?,?,?)", self._state.index, message.id, body.tree,
-                       message.clock_ms, _mark(content, message.digest), withheld, content.size, content.depth,
-                       content.ids)
+            self._rows(
+                "INSERT INTO as2_contents VALUES (?,?,?,?,?,?,?,?,?)",
+                self._state.index,
+                message.id,
+                body.tree,
+                message.clock_ms,
+                _mark(content, message.digest),
+                withheld,
+                content.size,
+                content.depth,
+                content.ids,
+            )
 
     def _update(self, message: Message, **columns: Any) -> Message:
-        self._rows(f"UPDATE as2_messages SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
-                   *columns.values(), message.id)
+        self._rows(
+            f"UPDATE as2_messages SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+            *columns.values(),
+            message.id,
+        )
         return message._replace(**columns)
 
     def _rows(self, query: str, *values: Any) -> list[Any]:

@@ -30,8 +30,10 @@ def public_url(options: Options) -> str:
 
 def evidence_losses(key: str, before: str, after: str) -> list[str]:
     """Describes what is deleted if an option changes. "" stands for its default. Raises ValueError."""
-    what = {AS2_KEEP_CONTENT_KEY: "the content that is kept as evidence of AS2 messages is",
-            AS2_KEEP_MESSAGES_KEY: "the records, signatures and receipts of AS2 messages are"}.get(key)
+    what = {
+        AS2_KEEP_CONTENT_KEY: "the content that is kept as evidence of AS2 messages is",
+        AS2_KEEP_MESSAGES_KEY: "the records, signatures and receipts of AS2 messages are",
+    }.get(key)
     if what is None:
         return []
     before_s, after_s = (OPTIONS[key].parse(text or OPTIONS[key].default) for text in (before, after))

@@ -39,12 +39,21 @@ class MdnOutbox:
 
     def add(self, partner: str, message_id: str, mdn: bytes, member: str) -> None:
         """Queues an MDN, which `member` should send. Raises Refuse(LIMIT)."""
-        if (self._registry.counts(MDN)[WAITING] >= MAX_WAITING
-                and self._events.destinations.waiting(MDN_URL + partner, MAX_WAITING) >= MAX_WAITING):
-            raise Refuse(Code.LIMIT, f"{MAX_WAITING} receipts (MDNs) are waiting for the {MDN_URL}{partner}; see "
-                                     f"raftmft event list --rule {MDN}")
-        facts = {**self._registry.facts(), "detail": f"for {clipped(message_id, 200)} to {partner}",
-                 "partner": partner, "mdn": base64.b64encode(mdn).decode()}
+        if (
+            self._registry.counts(MDN)[WAITING] >= MAX_WAITING
+            and self._events.destinations.waiting(MDN_URL + partner, MAX_WAITING) >= MAX_WAITING
+        ):
+            raise Refuse(
+                Code.LIMIT,
+                f"{MAX_WAITING} receipts (MDNs) are waiting for the {MDN_URL}{partner}; see "
+                f"raftmft event list --rule {MDN}",
+            )
+        facts = {
+            **self._registry.facts(),
+            "detail": f"for {clipped(message_id, 200)} to {partner}",
+            "partner": partner,
+            "mdn": base64.b64encode(mdn).decode(),
+        }
         self._events.add_built_in(MDN_RULE, facts, member)
 
     def sweep(self) -> bool:

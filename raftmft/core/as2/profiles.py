@@ -166,16 +166,22 @@ class ProfileStore:
 
     def partner(self, name: str) -> Partner | None:
         """Returns a partner, or None if it does not exist."""
-        for version, spec, uid, user in self.rows("SELECT version, spec, uid, users.name FROM as2_partners p "
-                                                  "LEFT JOIN users USING (uid) WHERE p.name = ?", name):
+        for version, spec, uid, user in self.rows(
+            "SELECT version, spec, uid, users.name FROM as2_partners p LEFT JOIN users USING (uid) WHERE p.name = ?",
+            name,
+        ):
             fields: dict[str, Any] = fields_of(spec) | {"uid": uid, "user": user or ""}
             return Partner(name, version, **fields)
         return None
 
     def find(self, our_id: str, their_id: str) -> Partner | None:
         """Returns the partner with this pair of AS2 IDs, which are case-sensitive."""
-        rows = self.rows("SELECT p.name FROM as2_partners p CROSS JOIN as2_identities i ON i.name = p.identity "
-                         "WHERE p.as2_id = ? AND i.as2_id = ?", their_id, our_id)
+        rows = self.rows(
+            "SELECT p.name FROM as2_partners p CROSS JOIN as2_identities i ON i.name = p.identity "
+            "WHERE p.as2_id = ? AND i.as2_id = ?",
+            their_id,
+            our_id,
+        )
         return self.partner(rows[0][0]) if rows else None
 
     def resembling(self, their_id: str) -> Partner | None:
@@ -197,11 +203,18 @@ class ProfileStore:
 
     def partners_of(self, user: str) -> list[str]:
         """Returns the sorted names of the partners whose messages are uploads of a user."""
-        return [name for name, in self.rows(
-            "SELECT p.name FROM users JOIN as2_partners p USING (uid) WHERE users.name = ? ORDER BY 1", user)]
+        return [
+            name
+            for (name,) in self.rows(
+                "SELECT p.name FROM users JOIN as2_partners p USING (uid) WHERE users.name = ? ORDER BY 1", user
+            )
+        ]
 
     def used_by(self, kind: str, name: str) -> list[str]:
         """Returns the sorted names of an identity's partners, or of a partner's connections."""
-        query = ("SELECT name FROM as2_partners WHERE identity = ? ORDER BY name" if kind == IDENTITY else
-                 "SELECT name FROM connections WHERE json_extract(spec, '$.as2_partner') = ? ORDER BY name")
-        return [found for found, in self.rows(query, name)]
+        query = (
+            "SELECT name FROM as2_partners WHERE identity = ? ORDER BY name"
+            if kind == IDENTITY
+            else "SELECT name FROM connections WHERE json_extract(spec, '$.as2_partner') = ? ORDER BY name"
+        )
+        return [found for (found,) in self.rows(query, name)]

@@ -60,8 +60,11 @@ class ProfileRegistry(ProfileStore):
             raise Refuse(Code.BAD_NAME, f"the name of an AS2 identity or partner must have {NAME_RULE}")
         before = self.require(kind, name) if command.version or not command.spec else self.get(kind, name)
         if before is not None and command.version not in (before.version, ANY_VERSION):
-            raise (Refuse(Code.CONFLICT, f"the AS2 {kind} {name} was changed concurrently; try again")
-                   if command.version else Refuse(Code.EXISTS, f"the AS2 {kind} {name} already exists"))
+            raise (
+                Refuse(Code.CONFLICT, f"the AS2 {kind} {name} was changed concurrently; try again")
+                if command.version
+                else Refuse(Code.EXISTS, f"the AS2 {kind} {name} already exists")
+            )
         if before is not None and not command.spec:
             self._remove(before)
             text = f"remove {name}: {before.as2_id}"
@@ -87,18 +90,30 @@ class ProfileRegistry(ProfileStore):
                 raise Refuse(Code.NOT_FOUND, f"there is no user {clipped(profile.user, 64)}; see raftmft user list")
             old = self.partner(profile.name)
             has_same_target = old is not None and (old.user, old.directory) == (profile.user, profile.directory)
-            self._state.db.execute("INSERT OR REPLACE INTO as2_partners VALUES (?,?,?,?,?,?,?)", (
-                *row, profile.identity, users[0][0] if users else 0, replace(profile, user="").spec(),
-                has_same_target and self._was_in_folder(profile)))
+            self._state.db.execute(
+                "INSERT OR REPLACE INTO as2_partners VALUES (?,?,?,?,?,?,?)",
+                (
+                    *row,
+                    profile.identity,
+                    users[0][0] if users else 0,
+                    replace(profile, user="").spec(),
+                    has_same_target and self._was_in_folder(profile),
+                ),
+            )
         else:
             self._state.db.execute("INSERT OR REPLACE INTO as2_identities VALUES (?,?,?,?)", (*row, profile.spec()))
         column = "name" if profile.kind == PARTNER else "identity"
         if clashes := self.rows(
-                "SELECT p.name, q.name FROM as2_partners p CROSS JOIN as2_partners q ON q.as2_id = p.as2_id AND "
-                "q.rowid != p.rowid CROSS JOIN as2_identities i ON i.name = p.identity CROSS JOIN as2_identities j ON "
-                f"j.name = q.identity WHERE p.{column} = ? AND i.as2_id = j.as2_id ORDER BY 1, 2 LIMIT 1", row[0]):
-            raise Refuse(Code.CONFLICT, f"the AS2 partners {' and '.join(clashes[0])} would have the same pair of AS2 "
-                                        "IDs; use another ID or identity")
+            "SELECT p.name, q.name FROM as2_partners p CROSS JOIN as2_partners q ON q.as2_id = p.as2_id AND "
+            "q.rowid != p.rowid CROSS JOIN as2_identities i ON i.name = p.identity CROSS JOIN as2_identities j ON "
+            f"j.name = q.identity WHERE p.{column} = ? AND i.as2_id = j.as2_id ORDER BY 1, 2 LIMIT 1",
+            row[0],
+        ):
+            raise Refuse(
+                Code.CONFLICT,
+                f"the AS2 partners {' and '.join(clashes[0])} would have the same pair of AS2 "
+                "IDs; use another ID or identity",
+            )
 
     def _remove(self, profile: Profile) -> None:
         if names := self.used_by(profile.kind, profile.name):

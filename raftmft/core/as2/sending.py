@@ -30,12 +30,26 @@ class Sending:
             raise Refuse(Code.STALE_COMMAND, "another member has taken over the event")
         body = Body(file.content, file.tree) if file.file else None  # a private result has no inode
         audited = {"user": f"rule:{event.rule}", "member": event.member}
-        contents = {"mic": command.mic, "name": command.name, "size_bytes": file.size, "digest": file.facts["digest"],
-                    "protection": command.protection}
+        contents = {
+            "mic": command.mic,
+            "name": command.name,
+            "size_bytes": file.size,
+            "digest": file.facts["digest"],
+            "protection": command.protection,
+        }
         message = store.find(OUT, command.our_id, command.their_id, command.message_id)
         if message is None:
-            message = Message(OUT, command.partner, command.our_id, command.their_id, command.message_id, state=SENDING,
-                              event=event.id, connection=event.destination.removeprefix(CONNECTION), **contents)
+            message = Message(
+                OUT,
+                command.partner,
+                command.our_id,
+                command.their_id,
+                command.message_id,
+                state=SENDING,
+                event=event.id,
+                connection=event.destination.removeprefix(CONNECTION),
+                **contents,
+            )
             message = store.add(message, command.signed, body, None, **audited)
         elif message.state not in DELIVERED:
             stored, revised = store.proofs.get(message.signed), message._replace(**contents)

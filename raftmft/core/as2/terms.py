@@ -43,8 +43,13 @@ class Terms:
     def protection(self) -> str:
         """A text like "signed with sha256, not encrypted"."""
         layers = {"signed": self.signing, "encrypted": self.encryption}
-        return ", ".join(f"not {layer}" if algorithm == NONE else f"{layer} with {algorithm}"
-                         for layer, algorithm in layers.items()) + ", compressed" * self.compress
+        return (
+            ", ".join(
+                f"not {layer}" if algorithm == NONE else f"{layer} with {algorithm}"
+                for layer, algorithm in layers.items()
+            )
+            + ", compressed" * self.compress
+        )
 
 
 FIELDS = tuple(f"as2_{field.name}" for field in fields(Terms))

@@ -21,8 +21,15 @@ from raftmft.core.wiring import Context
 class As2Domain:
     """The components of AS2. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, rules: RulesDomain,
-                 inspection: InspectionDomain, inner: Handlers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        identity: IdentityDomain,
+        rules: RulesDomain,
+        inspection: InspectionDomain,
+        inner: Handlers,
+    ) -> None:
         self.profiles = ProfileRegistry(context, inner)
         self.messages = MessageStore(context)
         self.awaited = AwaitedMdns(rules, self.messages)

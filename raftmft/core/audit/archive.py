@@ -28,14 +28,18 @@ class Receiver(NamedTuple):
 
 
 class AuditArchive:
-    """The handlers of the audit commands. Packing and forwarding are not audited, since each record would cause more.
-    """
+    """The handlers of the audit commands. Packing and forwarding are not audited, since each record would cause more."""
 
-    def __init__(self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None],
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None], audit: AuditWriter
+    ) -> None:
         self._state, self._settings, self._check_content, self._audit = state, settings, check_content, audit
         self.handlers: Handlers = {
-            AuditPack: self._pack, AuditKeySet: self._set_key, SyslogSet: self._set_receiver, SyslogSent: self._sent}
+            AuditPack: self._pack,
+            AuditKeySet: self._set_key,
+            SyslogSet: self._set_receiver,
+            SyslogSent: self._sent,
+        }
 
     @property
     def records(self) -> int:
@@ -58,13 +62,31 @@ class AuditArchive:
         if records < 1 or content.depth or content.chunk_count != 1 or not command.bloom:
             raise Refuse(Code.INVALID, "a pack is one chunk of records, with a filter")
         start, previous = AuditLog(state.db).packed()
-        first, last = (state.db.execute("SELECT idx, n, time, hash FROM audit ORDER BY idx, n LIMIT 1 OFFSET ?",
-                                        (offset,)).fetchone() for offset in (0, records - 1))
+        first, last = (
+            state.db.execute(
+                "SELECT idx, n, time, hash FROM audit ORDER BY idx, n LIMIT 1 OFFSET ?", (offset,)
+            ).fetchone()
+            for offset in (0, records - 1)
+        )
         if last is None or last[3] != command.head or records != fitting(start, records):
             raise Refuse(Code.CONFLICT, "these are not the audit records that are to be packed next")
-        state.db.execute("INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
-            state.index, start, records, first[0], last[0], first[2], last[2], previous, command.head, command.root,
-            content.size, content.ids))
+        state.db.execute(
+            "INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
+            (
+                state.index,
+                start,
+                records,
+                first[0],
+                last[0],
+                first[2],
+                last[2],
+                previous,
+                command.head,
+                command.root,
+                content.size,
+                content.ids,
+            ),
+        )
         state.db.execute("INSERT INTO audit_blooms VALUES (?,?)", (state.index, command.bloom))
         state.db.execute("DELETE FROM audit WHERE (idx, n) <= (?, ?)", last[:2])
         return {}
@@ -84,13 +106,17 @@ class AuditArchive:
             raise Refuse(Code.INVALID, f"the log ends at index {state.index - 1}; give that, or an earlier one")
         state.db.execute("DELETE FROM syslog")
         if command.address:
-            state.db.execute("INSERT INTO syslog VALUES (?,?,?,?,?,?,'')", (
-                state.index, command.address, command.ca, command.sealed_identity, command.format, sent))
+            state.db.execute(
+                "INSERT INTO syslog VALUES (?,?,?,?,?,?,'')",
+                (state.index, command.address, command.ca, command.sealed_identity, command.format, sent),
+            )
         what = f"set {command.address}" if command.address else "remove"
         self._audit.admin(f"audit syslog {what}, after index {sent}", actor=command.actor)
         return {}
 
     def _sent(self, command: SyslogSent) -> dict[str, Any]:
-        self._state.db.execute("UPDATE syslog SET sent = max(sent, ?), error = ? WHERE version = ?",
-                               (command.through, command.error, command.version))
+        self._state.db.execute(
+            "UPDATE syslog SET sent = max(sent, ?), error = ? WHERE version = ?",
+            (command.through, command.error, command.version),
+        )
         return {}

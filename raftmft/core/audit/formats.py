@@ -21,8 +21,17 @@ BOM = "\ufeff"
 _LAST_MS = 253_402_300_799_000  # the end of the year 9999, which is the limit of datetime
 _FORMULA = re.compile(r"(^|;)(?=[\s\"]*[-=+@])")
 """Matches the start of a formula, also after a semicolon, which spreadsheets use as the separator in many locales."""
-_CEF_KEYS = {"index": "externalId", "time": "rt", "kind": "act", "user": "suser", "path": "filePath", "size": "fsize",
-             "digest": "fileHash", "outcome": "outcome", "member": "deviceExternalId"}
+_CEF_KEYS = {
+    "index": "externalId",
+    "time": "rt",
+    "kind": "act",
+    "user": "suser",
+    "path": "filePath",
+    "size": "fsize",
+    "digest": "fileHash",
+    "outcome": "outcome",
+    "member": "deviceExternalId",
+}
 _CEF_LABELLED = {"target": "cs1", "hash": "cs2", "address": "cs3", "session": "cn1"}
 _CEF_ESCAPES = str.maketrans({"\\": "\\\\", "=": "\\=", "\n": "\\n", "\r": "\\r"})
 _LOG_AUDIT, _WARNING, _INFORMATIONAL = 13, 4, 6
@@ -51,7 +60,8 @@ def csv_text(rows: Iterable[Sequence[Any]]) -> str:
     """Formats rows as CSV, and inserts an apostrophe before any text that a spreadsheet would treat as a formula."""
     text = io.StringIO()
     csv.writer(text, quoting=csv.QUOTE_NONNUMERIC).writerows(
-        [_FORMULA.sub(r"\1'", cell) if isinstance(cell, str) else cell for cell in row] for row in rows)
+        [_FORMULA.sub(r"\1'", cell) if isinstance(cell, str) else cell for cell in row] for row in rows
+    )
     return text.getvalue()
 
 

@@ -40,12 +40,56 @@ IMPORT = "import"
 AS2 = "as2"
 """A change of an AS2 message; see as2/messages.py."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
-KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
-         "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-         "admin", *FAILURE_KINDS, CLIENT, ACTION, EXPECTATION, LOCATIONS, PROTOCOL, SHARE_LINK, PULL, IMPORT, AS2)
+KINDS = (
+    "login",
+    "login_refused",
+    "logout",
+    "open",
+    "read_end",
+    "publish",
+    "partial",
+    "rename",
+    "remove",
+    "mkdir",
+    "rmdir",
+    "setstat",
+    "symlink",
+    "link",
+    "copy",
+    "session_expired",
+    "session_killed",
+    "inspect",
+    "retention",
+    "admin",
+    *FAILURE_KINDS,
+    CLIENT,
+    ACTION,
+    EXPECTATION,
+    LOCATIONS,
+    PROTOCOL,
+    SHARE_LINK,
+    PULL,
+    IMPORT,
+    AS2,
+)
 
-REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
-           "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")
+REASONS = (
+    "name not allowed",
+    "too large",
+    "quota",
+    "permission",
+    "scan result",
+    "retention",
+    "not found",
+    "exists",
+    "conflict",
+    "limit",
+    "no space",
+    "unavailable",
+    "connection lost",
+    "invalid",
+    "error",
+)
 SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
 ON_FAILURE = "failure action "
 """Precedes the name of a failure action in its records."""
@@ -110,8 +154,10 @@ class ActionStep(NamedTuple):
     @property
     def text(self) -> str:
         """The record's target."""
-        return (f"event {self.event} of index {self.cause}, step {self.step} of {self.steps}, "
-                f"attempt {self.attempt}: {self.action}")
+        return (
+            f"event {self.event} of index {self.cause}, step {self.step} of {self.steps}, "
+            f"attempt {self.attempt}: {self.action}"
+        )
 
     @staticmethod
     def entry_text(number: int, entries: int) -> str:
@@ -187,8 +233,7 @@ class ActionResult(NamedTuple):
 
 
 class Resent(NamedTuple):
-    """The `admin` record of one resent file. `key` is the number of its upload's first record. A download has no rule.
-    """
+    """The `admin` record of one resent file. `key` is the number of its upload's first record. A download has no rule."""
 
     transfer: str
     rule: str

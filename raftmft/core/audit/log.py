@@ -28,13 +28,31 @@ from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.text.display import clipped
 
-FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address", "session", "size", "digest",
-          "outcome")
-KIND_WORDS = {"upload": "publish", "download": "read_end", "partial-upload": "partial", "inspection": "inspect",
-              "directory-created": "mkdir", "directory-removed": "rmdir", "attributes-changed": "setstat",
-              "session-terminated": "session_killed",
-              **{kind.replace("_", "-"): kind for kind in KINDS if "_" in kind and kind not in (
-                  "read_end", "session_killed")}}
+FIELDS = (
+    "index",
+    "time",
+    "kind",
+    "user",
+    "path",
+    "target",
+    "member",
+    "address",
+    "session",
+    "size",
+    "digest",
+    "outcome",
+)
+KIND_WORDS = {
+    "upload": "publish",
+    "download": "read_end",
+    "partial-upload": "partial",
+    "inspection": "inspect",
+    "directory-created": "mkdir",
+    "directory-removed": "rmdir",
+    "attributes-changed": "setstat",
+    "session-terminated": "session_killed",
+    **{kind.replace("_", "-"): kind for kind in KINDS if "_" in kind and kind not in ("read_end", "session_killed")},
+}
 """The words that the panel shows for kinds, with hyphens for spaces. Queries accept them too."""
 KIND_CHOICES = tuple(dict.fromkeys((*KINDS, *KIND_WORDS, *(word.replace("-", " ") for word in KIND_WORDS))))
 CSV_COLUMNS = (*FIELDS, "protocol")
@@ -45,7 +63,8 @@ SEARCH_ENTRIES = 200_000
 _COLUMNS = "idx, time, kind, user, path, target, member, address, session, size, digest, outcome"
 # The encoder of `json.dumps(separators=(",", ":"))`. Creating it for each record would take longer than encoding.
 _canonical = json.encoder.c_make_encoder(  # type: ignore[attr-defined]
-    None, json.JSONEncoder().default, json.encoder.encode_basestring_ascii, None, ":", ",", False, False, True)
+    None, json.JSONEncoder().default, json.encoder.encode_basestring_ascii, None, ":", ",", False, False, True
+)
 
 
 class ChainBroken(RaftmftError):
@@ -116,8 +135,12 @@ class AuditLog:
 
     def count_unpacked(self, before: int, through_ms: int, most: int = MAX_RECORDS) -> int:
         """Counts those of the oldest `most` unpacked records that are before a Raft index and not after a time."""
-        return int(self._db.execute("SELECT count(*) FROM (SELECT time FROM audit WHERE idx < ? ORDER BY idx LIMIT ?) "
-                                    "WHERE time <= ?", (before, most, through_ms)).fetchone()[0])
+        return int(
+            self._db.execute(
+                "SELECT count(*) FROM (SELECT time FROM audit WHERE idx < ? ORDER BY idx LIMIT ?) WHERE time <= ?",
+                (before, most, through_ms),
+            ).fetchone()[0]
+        )
 
     def lines_of(self, pack: Pack) -> list[tuple[bytes, bytes]]:
         """Returns (line, hash) for each record in a pack."""
@@ -126,11 +149,13 @@ class AuditLog:
     def unpacked_lines(self, after_index: int = 0) -> Iterator[tuple[bytes, bytes]]:
         """Yields (line, hash) for each record that is still in the state. Raises ChainBroken if one does not verify."""
         row = self._db.execute(
-            "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)).fetchone()
+            "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)
+        ).fetchone()
         packed, previous = self.packed() if row is None else (0, row[0])
         last, expected = after_index, 0
         for *record, stored, n in self._db.execute(
-                f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)):
+            f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)
+        ):
             if record[0] != last:
                 expected = n if packed and last == after_index else 0  # a pack can end in the middle of an index
             line = line_of(record)
@@ -146,11 +171,18 @@ class AuditLog:
         """Returns the FIELDS and the hash of up to `limit` unpacked records that follow the record with this Raft index
         and hash. Returns None unless that record is unpacked or is the last packed one.
         """
-        after = (-1, -1) if head == self.packed()[1] else self._db.execute(
-            "SELECT idx, n FROM audit WHERE idx = ? AND hash = ?", (index, head)).fetchone()
-        return None if after is None else self._db.execute(
-            f"SELECT {_COLUMNS}, hash FROM audit WHERE (idx, n) > (?, ?) ORDER BY idx, n LIMIT ?",
-            (*after, limit)).fetchall()
+        after = (
+            (-1, -1)
+            if head == self.packed()[1]
+            else self._db.execute("SELECT idx, n FROM audit WHERE idx = ? AND hash = ?", (index, head)).fetchone()
+        )
+        return (
+            None
+            if after is None
+            else self._db.execute(
+                f"SELECT {_COLUMNS}, hash FROM audit WHERE (idx, n) > (?, ?) ORDER BY idx, n LIMIT ?", (*after, limit)
+            ).fetchall()
+        )
 
     def records(self, wanted: AuditQuery, *, backward: bool = False) -> Iterator[Record]:
         """Yields all matching records, oldest first unless `backward` is set. Each has FIELDS and a hex "hash".
@@ -170,9 +202,18 @@ class AuditLog:
         found, more = self._take(wanted, min(limit, MAX_QUERY_RECORDS), backward=newest, whole=not newest)
         return found[::-1] if newest else found, more
 
-    def query(self, *, user: str | None = None, kind: str | None = None, path: str | None = None,
-              after_index: int = 0, since_ms: int | None = None, until_ms: int | None = None,
-              limit: int = 1000, newest: bool = False) -> list[dict[str, Any]]:
+    def query(
+        self,
+        *,
+        user: str | None = None,
+        kind: str | None = None,
+        path: str | None = None,
+        after_index: int = 0,
+        since_ms: int | None = None,
+        until_ms: int | None = None,
+        limit: int = 1000,
+        newest: bool = False,
+    ) -> list[dict[str, Any]]:
         """Returns the records that match all given filters, oldest first. Each has FIELDS and a hex "hash".
 
         `path` matches a record's path or target, and its leading slash is optional. The time range includes `since_ms`
@@ -180,13 +221,28 @@ class AuditLog:
         last, so passing that index as `after_index` continues without a gap. With `newest`, the result is the last
         `limit` matching records, still oldest first.
         """
-        wanted = AuditQuery(user, kind, rooted(path), after=after_index, since=since_ms or 0,
-                            until=END if until_ms is None else until_ms)
+        wanted = AuditQuery(
+            user,
+            kind,
+            rooted(path),
+            after=after_index,
+            since=since_ms or 0,
+            until=END if until_ms is None else until_ms,
+        )
         return self.page(wanted, limit, newest=newest)[0]
 
-    def search(self, *, user: str | None = None, kind: str | None = None, contains: str | None = None,
-               since: int = 0, until: int = END, before: int = END, periods: tuple[Period, ...] = (),
-               limit: int = 100) -> tuple[list[dict[str, Any]], int | None]:
+    def search(
+        self,
+        *,
+        user: str | None = None,
+        kind: str | None = None,
+        contains: str | None = None,
+        since: int = 0,
+        until: int = END,
+        before: int = END,
+        periods: tuple[Period, ...] = (),
+        limit: int = 100,
+    ) -> tuple[list[dict[str, Any]], int | None]:
         """Runs one step of a search, at a bounded cost, going backward from the index `before`.
 
         Returns the matching records, newest first, and the value of `before` for the next step, or None after the last
@@ -194,8 +250,9 @@ class AuditLog:
         """
         low, high = self._first_at(since)[0], min(before, self._first_at(until)[1])
         start = max(low, high - SEARCH_ENTRIES)
-        wanted = AuditQuery(user, kind, contains=contains, after=start - 1, before=high, since=since, until=until,
-                            periods=periods)
+        wanted = AuditQuery(
+            user, kind, contains=contains, after=start - 1, before=high, since=since, until=until, periods=periods
+        )
         found, more = self._take(wanted, limit, backward=True, whole=True)
         return found, found[-1]["index"] if more else start if start > low else None
 
@@ -238,15 +295,23 @@ class AuditLog:
 
     def records_in(self, pack: Pack, wanted: AuditQuery, backward: bool = False) -> Iterator[Record]:
         """Yields the matching records of one pack."""
-        if possible := [one for one in wanted.by_name(pack.first, pack.last)
-                        if may_hold(self._db, pack, one.keys()) and self.may_match(pack, one)]:
+        if possible := [
+            one
+            for one in wanted.by_name(pack.first, pack.last)
+            if may_hold(self._db, pack, one.keys()) and self.may_match(pack, one)
+        ]:
             self._renew()
             lines = self.lines_of(pack)
             self._require_from(pack.start)
             self.protocols.learn(pack, lines)
             lines = (possible[0] if len(possible) == 1 else wanted).sift(lines)
-            yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
-                                            for line, chained in (reversed(lines) if backward else lines)))
+            yield from filter(
+                wanted.fits,
+                (
+                    _record(json.loads(line.decode()), chained)
+                    for line, chained in (reversed(lines) if backward else lines)
+                ),
+            )
 
     def _take(self, wanted: AuditQuery, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
         """Returns `limit` records and whether more follow. With `whole`, completes the last record's index."""
@@ -268,9 +333,15 @@ class AuditLog:
 
     def _from_packs(self, wanted: AuditQuery, backward: bool) -> Iterator[Record]:
         # A pack is newer than its records, so its key lets a query for recent ones skip the rows of older packs.
-        for pack in self._walk(wanted.after, "version > ?1 AND last > ?2 AND first < ?3 AND last_ms >= ?4 AND "
-                               "first_ms < ?5", wanted.after, wanted.before, wanted.since, wanted.until,
-                               backward=backward):
+        for pack in self._walk(
+            wanted.after,
+            "version > ?1 AND last > ?2 AND first < ?3 AND last_ms >= ?4 AND first_ms < ?5",
+            wanted.after,
+            wanted.before,
+            wanted.since,
+            wanted.until,
+            backward=backward,
+        ):
             yield from self.records_in(pack, wanted, backward)
 
     def _walk(self, version: int, where: str, *values: int, backward: bool = False) -> Iterator[Pack]:
@@ -301,6 +372,7 @@ class AuditLog:
 
     def _first_at(self, time_ms: int) -> tuple[int, int]:
         """Returns lower and upper bounds for the first index at or after `time_ms`. Record times never decrease."""
+
         def time_from(index: int) -> int:
             row = self._db.execute("SELECT time FROM audit WHERE idx >= ? ORDER BY idx LIMIT 1", (index,)).fetchone()
             return -1 if row is None else int(row[0])
@@ -330,16 +402,39 @@ class AuditWriter:
         self._state = state
         self.listener: Callable[[tuple[Any, ...], Subject | None], None] = lambda fields, subject: None
 
-    def record(self, kind: str, *, user: str | None = None, path: str | None = None, target: str | None = None,
-               member: str | None = None, address: str | None = None, session: int | None = None,
-               size: int | None = None, digest: str | None = None, outcome: str = "ok",
-               subject: Subject | None = None) -> None:
+    def record(
+        self,
+        kind: str,
+        *,
+        user: str | None = None,
+        path: str | None = None,
+        target: str | None = None,
+        member: str | None = None,
+        address: str | None = None,
+        session: int | None = None,
+        size: int | None = None,
+        digest: str | None = None,
+        outcome: str = "ok",
+        subject: Subject | None = None,
+    ) -> None:
         """Appends a record for the current entry. The record is discarded if the entry is rolled back."""
         state = self._state
         rows = state.audit_rows
         n = rows[-1][1] + 1 if rows and rows[-1][0] == state.index else 0
-        fields = (state.index, state.now_ms, kind, user, path, target, member, address, session, size, digest or None,
-                  outcome)
+        fields = (
+            state.index,
+            state.now_ms,
+            kind,
+            user,
+            path,
+            target,
+            member,
+            address,
+            session,
+            size,
+            digest or None,
+            outcome,
+        )
         digest_now = state.audit_head = chain(state.audit_head, fields)
         state.audit_count += 1
         rows.append((state.index, n, *fields[1:], digest_now))

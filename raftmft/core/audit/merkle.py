@@ -80,12 +80,12 @@ class MerkleTree:
         for siblings in right.followed:
             siblings.append((LEFT, left.root))
         self._open.append(
-            _Subtree(left.leaves + right.leaves, _node(left.root, right.root), left.followed + right.followed))
+            _Subtree(left.leaves + right.leaves, _node(left.root, right.root), left.followed + right.followed)
+        )
 
 
 def root_of(records: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Returns the root hash of (line, chain hash) pairs, whose number must be a power of two. Faster than MerkleTree.
-    """
+    """Returns the root hash of (line, chain hash) pairs, whose number must be a power of two. Faster than MerkleTree."""
     level = [leaf_of(salt_of(chained), line) for line, chained in records]
     while len(level) > 1:
         level = list(map(_node, level[::2], level[1::2]))

@@ -61,18 +61,25 @@ class PackUnreadable(RaftmftError):
     """A pack cannot be read. Queries fail with this error instead of silently omitting its records."""
 
     def __init__(self, pack: Pack, why: object) -> None:
-        super().__init__(f"the audit records of index {pack.first} to {pack.last} cannot be read ({why}); see raftmft "
-                         f"file list --damaged, or ask for later ones by --after {pack.last}")
+        super().__init__(
+            f"the audit records of index {pack.first} to {pack.last} cannot be read ({why}); see raftmft "
+            f"file list --damaged, or ask for later ones by --after {pack.last}"
+        )
         self.pack = pack
 
 
-def listed(db: sqlite3.Connection, where: str = "1", *values: int, limit: int = -1,
-           backward: bool = False) -> list[Pack]:
+def listed(
+    db: sqlite3.Connection, where: str = "1", *values: int, limit: int = -1, backward: bool = False
+) -> list[Pack]:
     """Returns the packs that match an SQL condition, oldest first unless `backward`. None exist below level 5."""
     if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'audit_packs'").fetchone() is None:
         return []
-    return [Pack(*row) for row in db.execute(
-        f"SELECT * FROM audit_packs WHERE {where} ORDER BY version {'DESC' * backward} LIMIT ?", (*values, limit))]
+    return [
+        Pack(*row)
+        for row in db.execute(
+            f"SELECT * FROM audit_packs WHERE {where} ORDER BY version {'DESC' * backward} LIMIT ?", (*values, limit)
+        )
+    ]
 
 
 def fitting(start: int, most: int) -> int:
@@ -95,7 +102,7 @@ def unpack(pack: Pack, read: ReadChunk) -> list[tuple[bytes, bytes]]:
         data = read(pack.chunk_id)
         if not data.startswith(MAGIC):
             raise RaftmftError("their pack is of an unknown format")
-        lines = zlib.decompressobj().decompress(data[len(MAGIC):], MAX_LINES_BYTES).split(b"\n")
+        lines = zlib.decompressobj().decompress(data[len(MAGIC) :], MAX_LINES_BYTES).split(b"\n")
     except (RaftmftError, OSError, zlib.error) as error:
         raise PackUnreadable(pack, error) from None
     head = pack.previous

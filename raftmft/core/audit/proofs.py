@@ -32,7 +32,7 @@ def draft(log: AuditLog, most: int) -> Draft:
     """Builds the next pack from at most `most` records. The state must contain that many. Raises ChainBroken."""
     records = list(islice(log.unpacked_lines(), packs.fitting(log.packed()[0], most)))
     while (data := packs.encode([line for line, _ in records])) is None:
-        del records[len(records) // 2:]
+        del records[len(records) // 2 :]
     keys = {key for line, _ in records for key in keys_of(_record(line))}
     return Draft(data, len(records), records[-1][1], root_of(records), packs.bloom_of(keys))
 
@@ -52,8 +52,9 @@ def prove_records(log: AuditLog, wanted: Sequence[Record]) -> tuple[bytes, list[
     return _prove(log, log.count, [record["index"] for record in wanted], lambda _, chained: chained in hashes)
 
 
-def _prove(log: AuditLog, records: int, indexes: Sequence[int],
-           is_wanted: Callable[[bytes, bytes], bool]) -> tuple[bytes, list[dict[str, Any]]]:
+def _prove(
+    log: AuditLog, records: int, indexes: Sequence[int], is_wanted: Callable[[bytes, bytes], bool]
+) -> tuple[bytes, list[dict[str, Any]]]:
     tree = log.removed.tree()
     if records < tree.leaves:
         raise RaftmftError(too_old(log.removed, records))
@@ -74,9 +75,14 @@ def _prove(log: AuditLog, records: int, indexes: Sequence[int],
             tree.add_subtree(pack.records, pack.root)
     add(log.unpacked_lines())
     root = tree.finish()
-    return root, [{"record": _record(line), "salt": salt_of(chained).hex(),
-                   "siblings": [[side, sibling.hex()] for side, sibling in siblings]}
-                  for line, chained, siblings in found]
+    return root, [
+        {
+            "record": _record(line),
+            "salt": salt_of(chained).hex(),
+            "siblings": [[side, sibling.hex()] for side, sibling in siblings],
+        }
+        for line, chained, siblings in found
+    ]
 
 
 def _record(line: bytes) -> Record:

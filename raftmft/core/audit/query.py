@@ -48,9 +48,15 @@ class AuditQuery:
     def sql(self) -> tuple[str, list[Any]]:
         """Returns an SQL condition for the `audit` table, and its parameters."""
         given: dict[str, Any] = {
-            "idx > ?": self.after, "idx < ?": self.before, "time >= ?": self.since, "time < ?": self.until,
-            "user = ?": self.user, "kind = ?": self.kind, "? IN (path, target)": self.path,
-            "instr(target, ?) = 1": self._prefix}
+            "idx > ?": self.after,
+            "idx < ?": self.before,
+            "time >= ?": self.since,
+            "time < ?": self.until,
+            "user = ?": self.user,
+            "kind = ?": self.kind,
+            "? IN (path, target)": self.path,
+            "instr(target, ?) = 1": self._prefix,
+        }
         if self.contains:
             has_text = " OR ".join(f"{column} LIKE ? ESCAPE '!'" for column in _SEARCHED)
             given[f"({has_text})"] = "%" + re.sub(r"[%_!]", r"!\g<0>", self.contains) + "%"
@@ -71,7 +77,7 @@ class AuditQuery:
 
     def sift(self, lines: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Returns the (line, hash) pairs that might match, without parsing them as JSON."""
-        lines = lines[bisect_right(lines, self.after, key=_index):bisect_left(lines, self.before, key=_index)]
+        lines = lines[bisect_right(lines, self.after, key=_index) : bisect_left(lines, self.before, key=_index)]
         for text in map(_as_in_line, self.keys()):
             lines = [one for one in lines if text in one[0]]
         if self.contains:
@@ -81,13 +87,19 @@ class AuditQuery:
 
     def fits(self, record: Record) -> bool:
         """Returns whether the record matches. Equivalent to the condition from `sql`."""
-        return (self.after < record["index"] < self.before and self.since <= record["time"] < self.until
-                and self.user in (None, record["user"]) and self.kind in (None, record["kind"])
-                and (not self.periods or any(one.has(record["user"], record["index"]) for one in self.periods))
-                and self.path in (None, record["path"], record["target"])
-                and (record["target"] or "").startswith(self._prefix or "")
-                and (not self.contains or any(
-                    self.contains.encode().lower() in (record[field] or "").encode().lower() for field in _SEARCHED)))
+        return (
+            self.after < record["index"] < self.before
+            and self.since <= record["time"] < self.until
+            and self.user in (None, record["user"])
+            and self.kind in (None, record["kind"])
+            and (not self.periods or any(one.has(record["user"], record["index"]) for one in self.periods))
+            and self.path in (None, record["path"], record["target"])
+            and (record["target"] or "").startswith(self._prefix or "")
+            and (
+                not self.contains
+                or any(self.contains.encode().lower() in (record[field] or "").encode().lower() for field in _SEARCHED)
+            )
+        )
 
     @property
     def _prefix(self) -> str | None:

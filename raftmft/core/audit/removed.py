@@ -61,7 +61,7 @@ class Removed(NamedTuple):
         tree, hashes = MerkleTree(), bytes.fromhex(self.hashes)
         sizes = [1 << bit for bit in reversed(range(self.records.bit_length())) if self.records >> bit & 1]
         for number, leaves in enumerate(sizes, 1):
-            tree.add_subtree(leaves, hashes[number * _HASH_BYTES:][:_HASH_BYTES])
+            tree.add_subtree(leaves, hashes[number * _HASH_BYTES :][:_HASH_BYTES])
         return tree
 
 
@@ -85,5 +85,7 @@ def stated_by(record: Record) -> Removed | None:
 
 def too_old(removed: Removed, records: int) -> str:
     """Returns the error message for a checkpoint that ends among the removed records."""
-    return (f"{removed.notice}, including all {records} records of this checkpoint; use a later checkpoint, or an "
-            "export from before the removal")
+    return (
+        f"{removed.notice}, including all {records} records of this checkpoint; use a later checkpoint, or an "
+        "export from before the removal"
+    )

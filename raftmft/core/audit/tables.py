@@ -40,12 +40,20 @@ _LEVEL_13 = (
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [Table("audit", None, is_configuration=False, is_rehearsed=False)]),
-    AUTOMATION: Layout(_LEVEL_5, [
-        Table("audit_packs", "version", 8, is_configuration=False, is_rehearsed=False),
-        Table("audit_blooms", "version", 9, is_configuration=False, is_rehearsed=False),
-        Table("syslog", "version", 10, is_configuration=True, is_rehearsed=True)]),
-    EXPECTED_FILES: Layout(_LEVEL_10, [
-        Table("failure_batches", "member", is_configuration=False, is_rehearsed=True),
-        Table("failed_uploads", "number", is_configuration=False, is_rehearsed=False)]),
+    AUTOMATION: Layout(
+        _LEVEL_5,
+        [
+            Table("audit_packs", "version", 8, is_configuration=False, is_rehearsed=False),
+            Table("audit_blooms", "version", 9, is_configuration=False, is_rehearsed=False),
+            Table("syslog", "version", 10, is_configuration=True, is_rehearsed=True),
+        ],
+    ),
+    EXPECTED_FILES: Layout(
+        _LEVEL_10,
+        [
+            Table("failure_batches", "member", is_configuration=False, is_rehearsed=True),
+            Table("failed_uploads", "number", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms", is_configuration=False, is_rehearsed=True)]),
 }

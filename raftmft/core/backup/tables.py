@@ -37,8 +37,12 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    FULL_BACKUPS: Layout(_LEVEL_9, [
-        Table("backup_targets", "name", is_configuration=True, is_rehearsed=True),
-        Table("backup_jobs", "id", is_configuration=False, is_rehearsed=True)]),
+    FULL_BACKUPS: Layout(
+        _LEVEL_9,
+        [
+            Table("backup_targets", "name", is_configuration=True, is_rehearsed=True),
+            Table("backup_jobs", "id", is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("content_stamps", "span", is_configuration=False, is_rehearsed=False)]),
 }

@@ -47,9 +47,13 @@ class TargetSettings:
         if types not in (_TYPES, _TYPES | {"verify_every_s": int}):
             raise ValueError("the settings of a backup target are malformed")
         settings = cls(**values)
-        if (any(type(value) is not str for value in settings.options.values()) or settings.bandwidth < 0 or any(
-                name not in GENERATIONS or type(count) is not int or count < 1
-                for name, count in settings.keep.items())):
+        if (
+            any(type(value) is not str for value in settings.options.values())
+            or settings.bandwidth < 0
+            or any(
+                name not in GENERATIONS or type(count) is not int or count < 1 for name, count in settings.keep.items()
+            )
+        ):
             raise ValueError("the settings of a backup target are out of range")
         if not 0 < values.get("verify_every_s", 1) <= MAX_VERIFY_EVERY_S:
             raise ValueError("the period of verification is out of range")
@@ -58,9 +62,12 @@ class TargetSettings:
     def describe(self) -> str:
         """Returns one line for the audit log."""
         keep = ", ".join(f"{self.keep[name]} {name}" for name in GENERATIONS if name in self.keep) or "all"
-        return (f"{self.location}; schedule {self.schedule or 'none'}; keep {keep}; "
-                f"bandwidth {self.bandwidth or 'unlimited'}" + "; append-only" * self.append_only
-                + f"; verify every {self.verify_every_s} s" * bool(self.verify_every_s))
+        return (
+            f"{self.location}; schedule {self.schedule or 'none'}; keep {keep}; "
+            f"bandwidth {self.bandwidth or 'unlimited'}"
+            + "; append-only" * self.append_only
+            + f"; verify every {self.verify_every_s} s" * bool(self.verify_every_s)
+        )
 
 
 _TYPES = {"location": str, "options": dict, "schedule": str, "keep": dict, "append_only": bool, "bandwidth": int}
@@ -102,8 +109,11 @@ class Target:
     def of(cls, row: Sequence[Any]) -> Target:
         """Builds a target from the values of `columns`."""
         values = dict(zip(_NAMES, row, strict=True))
-        decoded = {"settings": TargetSettings.decode(values["settings"]), "errors": json.loads(values["errors"]),
-                   "damaged": json.loads(values["damaged"])}
+        decoded = {
+            "settings": TargetSettings.decode(values["settings"]),
+            "errors": json.loads(values["errors"]),
+            "damaged": json.loads(values["damaged"]),
+        }
         return cls(**values | decoded)
 
     @property

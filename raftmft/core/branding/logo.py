@@ -22,8 +22,10 @@ _SIGNATURES = {
     "image/png": re.compile(rb"\x89PNG\r\n\x1a\n"),
     "image/jpeg": re.compile(rb"\xff\xd8\xff"),
     "image/webp": re.compile(rb"RIFF.{4}WEBP", re.DOTALL),
-    "image/svg+xml": re.compile(rb"(?:\xef\xbb\xbf)?\s{0,100}(?:<\?xml|<!--|<!DOCTYPE svg|(?=<svg)).{0,4000}?<svg\s",
-                                re.DOTALL)}
+    "image/svg+xml": re.compile(
+        rb"(?:\xef\xbb\xbf)?\s{0,100}(?:<\?xml|<!--|<!DOCTYPE svg|(?=<svg)).{0,4000}?<svg\s", re.DOTALL
+    ),
+}
 
 
 @dataclass(frozen=True, slots=True)

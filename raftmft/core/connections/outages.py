@@ -44,18 +44,29 @@ class DestinationHandlers:
         self._state, self._audit, self._attempts = context.state, context.audit, rules.attempts
         self._events, self._registry, self._store = rules.events, rules.registry, rules.events.destinations
         hooks: dict[Any, Callable[[Any], None]] = {
-            ConnectionSet: self._connection_set, ConnectionUsed: self._connection_tested, RuleSet: self._rule_set,
-            MailServerSet: lambda _: self._hasten(CLUSTER_MAIL), EventRetry: self._retried, EventsTake: self._taken,
-            PushHandOver: self._handed_over}
+            ConnectionSet: self._connection_set,
+            ConnectionUsed: self._connection_tested,
+            RuleSet: self._rule_set,
+            MailServerSet: lambda _: self._hasten(CLUSTER_MAIL),
+            EventRetry: self._retried,
+            EventsTake: self._taken,
+            PushHandOver: self._handed_over,
+        }
         self.handlers: Handlers = {
-            DestinationReport: self._report, EventsRoute: self._route, EventsExpire: self._expire,
+            DestinationReport: self._report,
+            EventsRoute: self._route,
+            EventsExpire: self._expire,
             ConnectionPause: self._pause,
-            **{kind: partial(self._followed, inner[kind], hook) for kind, hook in hooks.items()}}
+            **{kind: partial(self._followed, inner[kind], hook) for kind, hook in hooks.items()},
+        }
 
     def wrap_as2(self, inner: Handlers) -> Handlers:
         """Returns a wrapper that tries the MDN URL of a changed AS2 partner again."""
-        return {As2ProfileSet: partial(self._followed, inner[As2ProfileSet],
-                                       lambda command: self._hasten(MDN_URL + command.name))}
+        return {
+            As2ProfileSet: partial(
+                self._followed, inner[As2ProfileSet], lambda command: self._hasten(MDN_URL + command.name)
+            )
+        }
 
     def expired(self, member: str, rule: str, one: Destination, now_ms: int) -> Event | None:
         """Returns an event that has waited for a destination for as long as its own attempts would have taken.
@@ -64,12 +75,22 @@ class DestinationHandlers:
         """
         known_ms = now_ms if one.result == REFUSED else one.failed_ms
         for least_ms in (0, 1) if one.failures and not one.is_paused(now_ms) else ():  # new events, and former probes
-            rows = self._store.rows(f"SELECT id FROM {QUEUE} AND destination = ?3 AND due_ms >= ?4 AND due_ms < ?5 "
-                                    "ORDER BY due_ms, id LIMIT 1", member, rule, one.name, least_ms, known_ms)
+            rows = self._store.rows(
+                f"SELECT id FROM {QUEUE} AND destination = ?3 AND due_ms >= ?4 AND due_ms < ?5 "
+                "ORDER BY due_ms, id LIMIT 1",
+                member,
+                rule,
+                one.name,
+                least_ms,
+                known_ms,
+            )
             if rows and (event := self._events.get(rows[0][0])) is not None:
                 period_ms = retry_period_ms(self._registry.spec_of(event.version)["attempts"])
-                if (max(one.since_ms, one.counted_ms, one.resume_ms, event.facts["time"]) + period_ms <= known_ms
-                        and one.holds(self._store.target(event.version, event.step, event.facts).subject, now_ms)):
+                if max(
+                    one.since_ms, one.counted_ms, one.resume_ms, event.facts["time"]
+                ) + period_ms <= known_ms and one.holds(
+                    self._store.target(event.version, event.step, event.facts).subject, now_ms
+                ):
                     return event
         return None
 
@@ -84,10 +105,14 @@ class DestinationHandlers:
 
     def waits(self, version: int, now_ms: int) -> list[tuple[Event, str]]:
         """Returns the events of a non-empty version of a file that have a `blocker`, with that text."""
-        rows = self._store.rows("SELECT id FROM events WHERE file_version = ? AND size > 0 ORDER BY id LIMIT ?",
-                                version, MAX_SHOWN)
-        return [(event, text) for number, in rows
-                if (event := self._events.get(number)) and (text := self.blocker(event, now_ms))]
+        rows = self._store.rows(
+            "SELECT id FROM events WHERE file_version = ? AND size > 0 ORDER BY id LIMIT ?", version, MAX_SHOWN
+        )
+        return [
+            (event, text)
+            for (number,) in rows
+            if (event := self._events.get(number)) and (text := self.blocker(event, now_ms))
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _report(self, command: DestinationReport) -> Value:
@@ -101,8 +126,9 @@ class DestinationHandlers:
         else:
             after = before.failed(command.result, command.file, command.subject, state.stamp_ms)
             if after.failures:
-                after = after._replace(member=command.heir or after.member, changed=state.index,
-                                       error=clipped(command.error, 300))
+                after = after._replace(
+                    member=command.heir or after.member, changed=state.index, error=clipped(command.error, 300)
+                )
             elif command.result == BROKEN:
                 after = after._replace(counted_ms=state.stamp_ms)
         self._store.put(after)
@@ -130,8 +156,13 @@ class DestinationHandlers:
         one, now_ms = self._store.of_connection(command.name), self._state.stamp_ms
         if command.is_paused:
             resume_ms = now_ms + min(command.duration_ms, MAX_PAUSE_MS) if command.duration_ms > 0 else 0
-            self._store.put(one._replace(paused_ms=one.paused_ms if one.is_paused(now_ms) else now_ms,
-                                         resume_ms=resume_ms, paused_by=clipped(command.actor)))
+            self._store.put(
+                one._replace(
+                    paused_ms=one.paused_ms if one.is_paused(now_ms) else now_ms,
+                    resume_ms=resume_ms,
+                    paused_by=clipped(command.actor),
+                )
+            )
             text = f"pause {command.name}: until {iso(resume_ms) if resume_ms else 'it is resumed'}"
         else:
             self._store.put(one._replace(paused_ms=0, resume_ms=0, paused_by="", counted_ms=now_ms))
@@ -151,8 +182,12 @@ class DestinationHandlers:
         if (one := self._store.get(name)) != Destination(name):
             self._store.put(one._replace(retry_ms=0, changed=self._state.index, rule=rule))
         if one.failures or (name == CLUSTER_MAIL and not rule):
-            self._store.rows(f"UPDATE events SET due_ms = 0 WHERE id IN (SELECT id FROM {WAITING_FOR} ? AND "
-                             "attempts > 0 ORDER BY attempts, id LIMIT ?)", name, MAX_RETRIED)
+            self._store.rows(
+                f"UPDATE events SET due_ms = 0 WHERE id IN (SELECT id FROM {WAITING_FOR} ? AND "
+                "attempts > 0 ORDER BY attempts, id LIMIT ?)",
+                name,
+                MAX_RETRIED,
+            )
 
     def _connection_set(self, command: ConnectionSet) -> None:
         self._hasten(CONNECTION + command.name)
@@ -183,8 +218,9 @@ class DestinationHandlers:
                 self._store.put(one._replace(counted_ms=now_ms))
 
     def _taken(self, command: EventsTake) -> None:
-        rows = self._store.rows("SELECT name FROM destinations WHERE member = ? ORDER BY name LIMIT ?",
-                                command.member, AT_ONCE)
+        rows = self._store.rows(
+            "SELECT name FROM destinations WHERE member = ? ORDER BY name LIMIT ?", command.member, AT_ONCE
+        )
         for at, (name,) in enumerate(rows if command.heirs else ()):
             self._store.hand_over(name, command.member, command.heirs[at % len(command.heirs)])
 
@@ -192,8 +228,13 @@ class DestinationHandlers:
         if (event := self._events.get(command.event)) is None:
             return
         one = self._store.get(event.destination)
-        if one.member in ("", command.member) and not one.failures and self._store.rows(
-                "SELECT 1 FROM local_failures WHERE service = ? AND member = ?", one.name, command.member):
+        if (
+            one.member in ("", command.member)
+            and not one.failures
+            and self._store.rows(
+                "SELECT 1 FROM local_failures WHERE service = ? AND member = ?", one.name, command.member
+            )
+        ):
             self._store.put(one._replace(member=command.heir, failed_ms=self._state.stamp_ms))  # for KEEP_MEMBER_MS
         else:
             self._store.hand_over(one.name, command.member, command.heir)

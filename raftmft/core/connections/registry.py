@@ -46,8 +46,10 @@ class Connections(ConnectionStore):
     def references(self, name: str) -> list[Reference]:
         """Returns what needs a connection."""
         versions = list(map(int, self.lookup.names(scope_of(name))))
-        return [*rule_references.of_versions(self, name, versions),
-                *(Reference(name, "job", job) for job in self.jobs_using(name))]
+        return [
+            *rule_references.of_versions(self, name, versions),
+            *(Reference(name, "job", job) for job in self.jobs_using(name)),
+        ]
 
     def require(self, name: str) -> Connection:
         """Returns a connection. Raises Refuse if it does not exist."""
@@ -95,7 +97,8 @@ class Connections(ConnectionStore):
         """Records the latest use of a connection, if it exists. `error` must not contain secrets."""
         self._state.db.execute(
             "INSERT OR REPLACE INTO connection_uses SELECT name, ?, ?, ?, ? FROM connections WHERE name = ?",
-            (self._state.now_ms, clipped(purpose), clipped(member), clipped(error, MAX_ERROR_CHARS), name))
+            (self._state.now_ms, clipped(purpose), clipped(member), clipped(error, MAX_ERROR_CHARS), name),
+        )
 
     def _used(self, command: ConnectionUsed) -> dict[str, Any]:
         if self.rows("SELECT 1 FROM connections WHERE name = ? AND version = ?", command.name, command.version):
@@ -107,8 +110,11 @@ class Connections(ConnectionStore):
         limit = MAX_CONNECTIONS if self._settings.level >= RELEASE_0_4 else MAX_CONNECTIONS_BELOW_13
         before = self.require(name) if command.version or not command.spec else self.get(name)
         if before is not None and before.version != command.version:
-            raise (Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")
-                   if command.version else Refuse(Code.EXISTS, f"the connection {name} already exists"))
+            raise (
+                Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")
+                if command.version
+                else Refuse(Code.EXISTS, f"the connection {name} already exists")
+            )
         if before is not None and not command.spec:
             self._remove(before, command.actor)
         elif user_name_problem(name) is not None:
@@ -119,8 +125,10 @@ class Connections(ConnectionStore):
             raise Refuse(Code.CONFLICT, f"job {self.jobs_using(name)[0]}: {only_sends(name)}")
         else:
             self._audit.admin(_audit_text(command, before), actor=command.actor)
-            self._state.db.execute("INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
-                                   (name, self._state.index, self._state.stamp_ms, command.spec, command.sealed))
+            self._state.db.execute(
+                "INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
+                (name, self._state.index, self._state.stamp_ms, command.spec, command.sealed),
+            )
             if before is not None and leads_elsewhere(before.spec, _parsed(command.spec)):
                 self.on_redirect(before)
         self._state.db.execute("DELETE FROM connection_uses WHERE name = ?", (name,))
@@ -138,8 +146,11 @@ def in_use(name: str, references: Sequence[Reference]) -> str:
     named = ", ".join(map(str, references[:MAX_NAMED_REFERENCES]))
     more = f" and {len(references) - MAX_NAMED_REFERENCES} more" if len(references) > MAX_NAMED_REFERENCES else ""
     only_events = all(one.kind == rule_references.WAITING_EVENTS for one in references)
-    advice = ("wait until they are done, or drop them with raftmft event drop" if only_events else
-              "change or remove what uses it first")
+    advice = (
+        "wait until they are done, or drop them with raftmft event drop"
+        if only_events
+        else "change or remove what uses it first"
+    )
     return f"the connection {name} is used by {named}{more}; {advice}"
 
 
@@ -157,10 +168,14 @@ def _parsed(text: str) -> dict[str, Any]:
 def changes_of(before: dict[str, Any] | None, new: dict[str, Any]) -> list[str]:
     """Describes each changed field for the audit log. `before` is None for a new item."""
     old = before or {}
-    changed = sorted((field for field in old.keys() | new.keys() if (old.get(field) or "") != (new.get(field) or "")),
-                     key=lambda field: (field != "url", field == "note", field))  # a note may be clipped
-    return [f"{field}: {_value(old.get(field))} -> {_value(new.get(field))}" if before else
-            f"{field}={_value(new[field])}" for field in changed]
+    changed = sorted(
+        (field for field in old.keys() | new.keys() if (old.get(field) or "") != (new.get(field) or "")),
+        key=lambda field: (field != "url", field == "note", field),
+    )  # a note may be clipped
+    return [
+        f"{field}: {_value(old.get(field))} -> {_value(new.get(field))}" if before else f"{field}={_value(new[field])}"
+        for field in changed
+    ]
 
 
 def _audit_text(command: ConnectionSet, before: Connection | None) -> str:

@@ -45,11 +45,18 @@ def of_versions(store: ConnectionStore, connection: str, versions: list[int]) ->
     """Returns the rules that have one of these versions, also disabled ones, and then the waiting events that follow
     an earlier one. A failed event needs none, because a retry follows the version that is current then.
     """
-    current = dict(store.rows("SELECT version, name FROM rules WHERE version IN (SELECT value FROM json_each(?))",
-                              json.dumps(versions)) if versions else ())
+    current = dict(
+        store.rows(
+            "SELECT version, name FROM rules WHERE version IN (SELECT value FROM json_each(?))", json.dumps(versions)
+        )
+        if versions
+        else ()
+    )
     waiting = [_waiting_rule(store, version) for version in sorted(versions) if version not in current]
-    return [*(Reference(connection, RULE, rule) for rule in sorted(current.values())),
-            *(Reference(connection, WAITING_EVENTS, rule) for rule in dict.fromkeys(waiting) if rule)]
+    return [
+        *(Reference(connection, RULE, rule) for rule in sorted(current.values())),
+        *(Reference(connection, WAITING_EVENTS, rule) for rule in dict.fromkeys(waiting) if rule),
+    ]
 
 
 def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
@@ -60,7 +67,11 @@ def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
 
 
 def _waiting_rule(store: ConnectionStore, version: int) -> str:
-    rows = store.rows("SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND state = 'waiting' "
-                      "UNION ALL SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND "
-                      "state = 'waiting' LIMIT 1", version, part_version(version, 0))
+    rows = store.rows(
+        "SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND state = 'waiting' "
+        "UNION ALL SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND "
+        "state = 'waiting' LIMIT 1",
+        version,
+        part_version(version, 0),
+    )
     return str(rows[0][0]) if rows else ""

@@ -22,8 +22,12 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    PULL_JOBS: Layout(_LEVEL_12, [
-        Table("connections", "name", is_configuration=True, is_rehearsed=True),
-        Table("connection_uses", "name", is_configuration=False, is_rehearsed=True)]),
+    PULL_JOBS: Layout(
+        _LEVEL_12,
+        [
+            Table("connections", "name", is_configuration=True, is_rehearsed=True),
+            Table("connection_uses", "name", is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     RELEASE_0_4: Layout(_LEVEL_13),
 }

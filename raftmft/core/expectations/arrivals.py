@@ -36,8 +36,15 @@ MAX_EXISTING_FILES, MAX_EXISTING_TREES = 1000, 8
 class Arrivals:
     """Passes the operations on files to Deadlines and Collection."""
 
-    def __init__(self, state: State, namespace: Namespace, rules: RulesDomain, store: ExpectationStore,
-                 deadlines: Deadlines, collection: Collection) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        rules: RulesDomain,
+        store: ExpectationStore,
+        deadlines: Deadlines,
+        collection: Collection,
+    ) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
         self._registry, self._uploads = rules.registry, rules.triggers.uploads
         self._store, self._deadlines, self._collection = store, deadlines, collection
@@ -50,8 +57,12 @@ class Arrivals:
         """Withdraws the provisional upload of a file, and returns its facts."""
         if (arrival := self._deadlines.withdraw(file)) is None:
             return None
-        return {**self._registry.facts(user=arrival.user, path="/" + arrival.file.split("/", 2)[2], file=arrival.file,
-                                       size=arrival.size), "digest": arrival.digest}
+        return {
+            **self._registry.facts(
+                user=arrival.user, path="/" + arrival.file.split("/", 2)[2], file=arrival.file, size=arrival.size
+            ),
+            "digest": arrival.digest,
+        }
 
     def finished(self, file: int, due_ms: int) -> None:
         """Handles an FTP upload that gets no more blocks."""
@@ -102,33 +113,48 @@ class Arrivals:
         names = watch.terms.names_of_any_date
         for tree, root, prefix in self._trees(watch)[:MAX_EXISTING_TREES]:
             for parent, name, user, size, digest, inode, time_ms in self._store.rows(
-                    "SELECT parent, d.name, coalesce(u.name, ''), size, i.digest, i.id, 1000 * ctime FROM (SELECT * "
-                    "FROM inodes WHERE uid = ? AND version > 0 ORDER BY version DESC LIMIT ?) i JOIN dentries d ON "
-                    "inode = i.id LEFT JOIN users u ON u.uid = i.gid WHERE 1000 * ctime > ? AND NOT EXISTS (SELECT 1 "
-                    "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
-                    tree, MAX_EXISTING_FILES, since_ms, MAX_EXISTING_FILES):
+                "SELECT parent, d.name, coalesce(u.name, ''), size, i.digest, i.id, 1000 * ctime FROM (SELECT * "
+                "FROM inodes WHERE uid = ? AND version > 0 ORDER BY version DESC LIMIT ?) i JOIN dentries d ON "
+                "inode = i.id LEFT JOIN users u ON u.uid = i.gid WHERE 1000 * ctime > ? AND NOT EXISTS (SELECT 1 "
+                "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
+                tree,
+                MAX_EXISTING_FILES,
+                since_ms,
+                MAX_EXISTING_FILES,
+            ):
                 sent = self._namespace.sent_names.at(parent, name)
-                if (watch.terms.user in ("", user) and compiled(names).fits_renamed(name, sent)
-                        and not any(map(self._fresh.is_temporary, sent or [name]))):
+                if (
+                    watch.terms.user in ("", user)
+                    and compiled(names).fits_renamed(name, sent)
+                    and not any(map(self._fresh.is_temporary, sent or [name]))
+                ):
                     location = prefix + self._namespace.place(View(tree, root), parent, name).text
                     if self._store.selects(watch, location, user) and not self._is_imported(tree, inode):
                         self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
 
     def _is_imported(self, tree: int, file: int) -> bool:
         return self._namespace.profiles.catalog.level >= RELEASE_0_4 and ImportRecords(self._state).is_imported(
-            tree, self._namespace.gate.path_of(file), file)
+            tree, self._namespace.gate.path_of(file), file
+        )
 
     def _trees(self, watch: Watch) -> list[tuple[int, int, str]]:
         """Returns (tree, root, location) of each home or folder in which the expectation can select files."""
         terms = watch.terms
         if not terms.folder:
             profile = self._namespace.profiles.get(terms.user)
-            return sorted({(mount.tree, mount.root, f"/:{mount.folder}" if mount.folder else f"/{terms.user}")
-                           for mount in (profile.view.mounts.values() if profile else ())}, reverse=True)
+            return sorted(
+                {
+                    (mount.tree, mount.root, f"/:{mount.folder}" if mount.folder else f"/{terms.user}")
+                    for mount in (profile.view.mounts.values() if profile else ())
+                },
+                reverse=True,
+            )
         name = terms.folder.split("/")[1]
         query = "id, id FROM folders" if name.startswith(":") else "uid, home FROM users"
-        return [(tree, root, f"/{name}")
-                for tree, root in self._store.rows(f"SELECT {query} WHERE name = ?", name.removeprefix(":"))]
+        return [
+            (tree, root, f"/{name}")
+            for tree, root in self._store.rows(f"SELECT {query} WHERE name = ?", name.removeprefix(":"))
+        ]
 
     def _is_temporary(self, location: str) -> bool:
         names = self._namespace.sent_names.of_location(location) or [name_of(location)]

@@ -32,23 +32,34 @@ class Collection:
 
     def waiting(self, name: str, limit: int) -> list[tuple[str, int, int]]:
         """Returns (location, size, due time) of the files that are not overdue yet, the most urgent first."""
-        return self._store.rows("SELECT file, size, due_ms FROM uncollected WHERE name = ? AND miss = 0 "
-                                "ORDER BY due_ms LIMIT ?", name, limit)
+        return self._store.rows(
+            "SELECT file, size, due_ms FROM uncollected WHERE name = ? AND miss = 0 ORDER BY due_ms LIMIT ?",
+            name,
+            limit,
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def arrive(self, watch: Watch, arrival: Arrival, *, is_delivered: bool) -> None:
         """Starts the period of a file that the expectation selects. `is_delivered` means that a rule put it there."""
         db, name = self._state.db, watch.name
         content = ("" if is_delivered else arrival.user, arrival.size, arrival.digest, arrival.inode)
-        if db.execute("UPDATE uncollected SET uploader = ?, size = ?, digest = ?, inode = ? WHERE file = ? AND "
-                      "+name = ?", (*content, arrival.file, name)).rowcount or arrival.size < watch.terms.min_bytes:
+        if (
+            db.execute(
+                "UPDATE uncollected SET uploader = ?, size = ?, digest = ?, inode = ? WHERE file = ? AND +name = ?",
+                (*content, arrival.file, name),
+            ).rowcount
+            or arrival.size < watch.terms.min_bytes
+        ):
             return
         self._store.update(name, last_file=arrival.file, last_ms=arrival.time_ms)
         if self._store.progress(name).files >= MAX_UNCOLLECTED:
             self._store.update(name, dropped_ms=arrival.time_ms)
             return
-        db.execute("INSERT INTO uncollected (uploader, size, digest, inode, name, file, due_ms, miss) VALUES "
-                   "(?,?,?,?,?,?,?,0)", (*content, name, arrival.file, arrival.time_ms + 1000 * watch.terms.collect_s))
+        db.execute(
+            "INSERT INTO uncollected (uploader, size, digest, inode, name, file, due_ms, miss) VALUES "
+            "(?,?,?,?,?,?,?,0)",
+            (*content, name, arrival.file, arrival.time_ms + 1000 * watch.terms.collect_s),
+        )
         self._store.add_to(name, "files", 1)
 
     def file_moved(self, inode: int, after: str) -> None:
@@ -59,30 +70,45 @@ class Collection:
         """Updates the locations of up to MAX_UNCOLLECTED files below a directory. "0" is the character after "/"."""
         self._state.db.execute(
             "UPDATE uncollected SET file = ?2 || substr(file, length(?1) + 1) WHERE id IN (SELECT id FROM uncollected "
-            "WHERE file > ?1 || '/' AND file < ?1 || '0' ORDER BY file, id LIMIT ?3)", (before, after, MAX_UNCOLLECTED))
+            "WHERE file > ?1 || '/' AND file < ?1 || '0' ORDER BY file, id LIMIT ?3)",
+            (before, after, MAX_UNCOLLECTED),
+        )
 
     def downloaded(self, download: Arrival) -> None:
         """Handles a complete download. Its inode is 0 if the file was deleted or overwritten before the download was
         reported, which is usual for a client that deletes what it has fetched.
         """
-        where, values = ("inode = ?", [download.inode]) if download.inode else (
-            "file = ? AND digest = ?", [download.file, download.digest])
+        where, values = (
+            ("inode = ?", [download.inode])
+            if download.inode
+            else ("file = ? AND digest = ?", [download.file, download.digest])
+        )
         for number, name, due_ms, missed in self._store.rows(
-                f"SELECT id, name, due_ms, miss FROM uncollected WHERE {where} AND uploader != ? ORDER BY id",
-                *values, download.user):
+            f"SELECT id, name, due_ms, miss FROM uncollected WHERE {where} AND uploader != ? ORDER BY id",
+            *values,
+            download.user,
+        ):
             if not missed and download.time_ms <= due_ms:
                 self._drop(number, name)
                 continue
             (miss,) = self._misses.select("id = ?", missed or self._report(number))
             expectation = self._store.get(name)
             assert expectation is not None, "uncollected files are deleted with their expectation"
-            self._misses.resolve(miss, expectation.terms, download, f"{download.user} collected {download.file} "
-                                 f"{lateness(miss, download.time_ms)} late (miss {miss.id})")
+            self._misses.resolve(
+                miss,
+                expectation.terms,
+                download,
+                f"{download.user} collected {download.file} {lateness(miss, download.time_ms)} late (miss {miss.id})",
+            )
 
     def deleted(self, location: str, user: str) -> None:
         """Stops tracking a file that its uploader has deleted in time."""
-        for number, name in self._store.rows("SELECT id, name FROM uncollected WHERE file = ? AND uploader = ? AND "
-                                             "+miss = 0 AND +due_ms >= ?", location, user, self._state.stamp_ms):
+        for number, name in self._store.rows(
+            "SELECT id, name FROM uncollected WHERE file = ? AND uploader = ? AND +miss = 0 AND +due_ms >= ?",
+            location,
+            user,
+            self._state.stamp_ms,
+        ):
             self._drop(number, name)
 
     def recalled(self, location: str) -> None:
@@ -92,9 +118,12 @@ class Collection:
 
     def report_overdue(self) -> int:
         """Reports up to MAX_REPORTED overdue files, and returns their number."""
-        rows = self._store.rows("SELECT id FROM uncollected WHERE miss = 0 AND due_ms < ? ORDER BY due_ms, id LIMIT ?",
-                                self._state.stamp_ms, MAX_REPORTED)
-        for number, in rows:
+        rows = self._store.rows(
+            "SELECT id FROM uncollected WHERE miss = 0 AND due_ms < ? ORDER BY due_ms, id LIMIT ?",
+            self._state.stamp_ms,
+            MAX_REPORTED,
+        )
+        for (number,) in rows:
             self._report(number)
         return len(rows)
 
@@ -104,10 +133,12 @@ class Collection:
         if not terms.collect_s or not terms.enabled:
             db.execute("DELETE FROM uncollected WHERE name = ? AND miss = 0", (name,))
         elif terms.collect_s != before_s:
-            db.execute("UPDATE uncollected SET due_ms = max(due_ms + ?, ?) WHERE name = ? AND miss = 0",
-                       (1000 * (terms.collect_s - before_s), self._state.stamp_ms, name))
+            db.execute(
+                "UPDATE uncollected SET due_ms = max(due_ms + ?, ?) WHERE name = ? AND miss = 0",
+                (1000 * (terms.collect_s - before_s), self._state.stamp_ms, name),
+            )
         if terms.collect_s:
-            (waiting,), = self._store.rows("SELECT count(*) FROM uncollected WHERE name = ? AND miss = 0", name)
+            ((waiting,),) = self._store.rows("SELECT count(*) FROM uncollected WHERE name = ? AND miss = 0", name)
             self._store.update(name, files=waiting)
 
     def _drop(self, number: int, name: str) -> None:
@@ -115,13 +146,16 @@ class Collection:
         self._store.add_to(name, "files", -1)
 
     def _report(self, number: int) -> int:
-        (name, due_ms, *fields), = self._store.rows(
-            "SELECT name, due_ms, file, uploader, size, digest, inode, 0 FROM uncollected WHERE id = ?", number)
+        ((name, due_ms, *fields),) = self._store.rows(
+            "SELECT name, due_ms, file, uploader, size, digest, inode, 0 FROM uncollected WHERE id = ?", number
+        )
         expectation, file = self._store.get(name), Arrival(*fields)
         assert expectation is not None, "uncollected files are deleted with their expectation"
         exists = self._store.rows("SELECT 1 FROM inodes WHERE id = ? AND version > 0", file.inode)
-        text = (f"{file.file}{file.user and f' from {file.user}'} was not collected within "
-                f"{duration_text(expectation.terms.collect_s)}{'' if exists else ', and has been deleted'}")
+        text = (
+            f"{file.file}{file.user and f' from {file.user}'} was not collected within "
+            f"{duration_text(expectation.terms.collect_s)}{'' if exists else ', and has been deleted'}"
+        )
         miss = self._misses.add(name, expectation.terms, due_ms, text, file=file)
         self._state.db.execute("UPDATE uncollected SET miss = ? WHERE id = ?", (miss, number))
         self._store.add_to(name, "files", -1)

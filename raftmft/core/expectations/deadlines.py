@@ -57,18 +57,28 @@ class Deadlines:
     def passed(self, now_ms: int) -> Iterator[str]:
         """Yields the expectations whose current deadline can be decided, the earliest deadline first."""
         deadline_ms = 0
-        while rows := self._store.rows("SELECT deadline_ms FROM expectation_progress WHERE deadline_ms > ? AND "
-                                       "deadline_ms < ? ORDER BY deadline_ms LIMIT 1", deadline_ms, now_ms):
+        while rows := self._store.rows(
+            "SELECT deadline_ms FROM expectation_progress WHERE deadline_ms > ? AND "
+            "deadline_ms < ? ORDER BY deadline_ms LIMIT 1",
+            deadline_ms,
+            now_ms,
+        ):
             deadline_ms = rows[0][0]
-            for name, in paged(self._store.rows, "SELECT name FROM expectation_progress WHERE name > ? AND "
-                                                 "deadline_ms = ? ORDER BY name", deadline_ms):
+            for (name,) in paged(
+                self._store.rows,
+                "SELECT name FROM expectation_progress WHERE name > ? AND deadline_ms = ? ORDER BY name",
+                deadline_ms,
+            ):
                 if self._is_decidable(name, deadline_ms, now_ms):
                     yield name
 
     def last_changes(self) -> Iterator[tuple[str, int]]:
         """Yields each expectation with the time at which it was last set or decided, or 0 if it has no deadline."""
-        return paged(self._store.rows, "SELECT name, (deadline_ms > 0) * max(since_ms, checked_ms) FROM expectations "
-                                       "CROSS JOIN expectation_progress USING (name) WHERE name > ? ORDER BY name")
+        return paged(
+            self._store.rows,
+            "SELECT name, (deadline_ms > 0) * max(since_ms, checked_ms) FROM expectations "
+            "CROSS JOIN expectation_progress USING (name) WHERE name > ? ORDER BY name",
+        )
 
     def has_ready_uploads(self, now_ms: int) -> bool:
         """Returns whether a provisional upload is waiting for ExpectationsTick."""
@@ -76,15 +86,29 @@ class Deadlines:
 
     def counted(self, progress: Progress, limit: int) -> list[Arrival]:
         """Returns the newest files that count for the current deadline."""
-        return [Arrival(*row) for row in self._store.rows(
-            f"SELECT {_COLUMNS} FROM arrivals WHERE name = ? AND deadline_ms = ? AND deadline_ms > 0 "
-            "ORDER BY time_ms DESC LIMIT ?", progress.name, progress.deadline_ms, limit)]
+        return [
+            Arrival(*row)
+            for row in self._store.rows(
+                f"SELECT {_COLUMNS} FROM arrivals WHERE name = ? AND deadline_ms = ? AND deadline_ms > 0 "
+                "ORDER BY time_ms DESC LIMIT ?",
+                progress.name,
+                progress.deadline_ms,
+                limit,
+            )
+        ]
 
     def _is_decidable(self, name: str, deadline_ms: int, now_ms: int) -> bool:
         """A deadline waits for the provisional uploads that were in time."""
-        return now_ms > deadline_ms + MAX_DELAY_MS or (now_ms > deadline_ms and not self._store.rows(
-            "SELECT 1 FROM arrivals WHERE name = ? AND deadline_ms = ? AND time_ms <= ? AND ready_ms > ?",
-            name, UNASSIGNED, deadline_ms, now_ms))
+        return now_ms > deadline_ms + MAX_DELAY_MS or (
+            now_ms > deadline_ms
+            and not self._store.rows(
+                "SELECT 1 FROM arrivals WHERE name = ? AND deadline_ms = ? AND time_ms <= ? AND ready_ms > ?",
+                name,
+                UNASSIGNED,
+                deadline_ms,
+                now_ms,
+            )
+        )
 
     # --- arrivals ------------------------------------------------------------------------------------------------
     def arrive(self, watch: Watch, arrival: Arrival, *, delay_ms: int = 0) -> None:
@@ -120,14 +144,20 @@ class Deadlines:
 
     def release(self, inode: int, ready_ms: int) -> None:
         """Counts the provisional upload of a file at this time, or now if that has passed."""
-        if self._state.db.execute("UPDATE arrivals SET ready_ms = ? WHERE inode = ? AND ready_ms > 0",
-                                  (max(ready_ms, self._state.stamp_ms), inode)).rowcount:
+        if self._state.db.execute(
+            "UPDATE arrivals SET ready_ms = ? WHERE inode = ? AND ready_ms > 0",
+            (max(ready_ms, self._state.stamp_ms), inode),
+        ).rowcount:
             self.settle()
 
     def settle(self) -> int:
         """Counts up to MAX_SETTLED provisional uploads that were not continued, and returns their number."""
-        rows = self._store.rows(f"SELECT id, name, {_COLUMNS} FROM arrivals WHERE ready_ms > 0 AND ready_ms <= ? "
-                                "ORDER BY ready_ms, id LIMIT ?", self._state.stamp_ms, MAX_SETTLED)
+        rows = self._store.rows(
+            f"SELECT id, name, {_COLUMNS} FROM arrivals WHERE ready_ms > 0 AND ready_ms <= ? "
+            "ORDER BY ready_ms, id LIMIT ?",
+            self._state.stamp_ms,
+            MAX_SETTLED,
+        )
         for number, name, *fields in rows:
             expectation, progress, arrival = self._store.get(name), self._store.progress(name), Arrival(*fields)
             assert expectation is not None, "arrivals are deleted with their expectation"
@@ -141,8 +171,11 @@ class Deadlines:
     def _assign(self, terms: Terms, progress: Progress, arrival: Arrival) -> None:
         """Chooses the deadline for a file that arrived no later than the current one."""
         name = progress.name
-        earlier = self._store.rows("SELECT deadline_ms, size, digest, time_ms FROM arrivals WHERE name = ? AND "
-                                   "file = ? AND +deadline_ms > 0", name, arrival.file)
+        earlier = self._store.rows(
+            "SELECT deadline_ms, size, digest, time_ms FROM arrivals WHERE name = ? AND file = ? AND +deadline_ms > 0",
+            name,
+            arrival.file,
+        )
         if _is_repeated(progress, arrival, earlier):
             return
         has_current_name = self._store.has_name(arrival.file, progress.names)
@@ -165,39 +198,63 @@ class Deadlines:
             self._keep_early(name, arrival)
 
     def _lacking(self, name: str, first_ms: int, last_ms: int) -> list[Miss]:
-        return self._misses.select(f"name = ? AND state = '{OPEN}' AND deadline_ms BETWEEN ? AND ? AND lacking > 0 "
-                                   "ORDER BY deadline_ms DESC, id", name, first_ms, last_ms)
+        return self._misses.select(
+            f"name = ? AND state = '{OPEN}' AND deadline_ms BETWEEN ? AND ? AND lacking > 0 "
+            "ORDER BY deadline_ms DESC, id",
+            name,
+            first_ms,
+            last_ms,
+        )
 
     def _count_late(self, terms: Terms, miss: Miss, arrival: Arrival) -> None:
         self._insert(miss.name, miss.deadline_ms, arrival)
         if miss.lacking > 1:
             self._state.db.execute("UPDATE misses SET lacking = lacking - 1 WHERE id = ?", (miss.id,))
         else:
-            self._misses.resolve(miss, terms, arrival, f"{arrival.file} from {arrival.user} arrived "
-                                                       f"{lateness(miss, arrival.time_ms)} late (miss {miss.id})")
+            self._misses.resolve(
+                miss,
+                terms,
+                arrival,
+                f"{arrival.file} from {arrival.user} arrived {lateness(miss, arrival.time_ms)} late (miss {miss.id})",
+            )
 
     def _keep_early(self, name: str, arrival: Arrival) -> None:
         db = self._state.db
         db.execute("DELETE FROM arrivals WHERE name = ? AND file = ? AND +deadline_ms = ?", (name, arrival.file, EARLY))
         self._insert(name, EARLY, arrival)
-        db.execute("DELETE FROM arrivals WHERE id IN (SELECT id FROM arrivals WHERE name = ? AND deadline_ms = ? "
-                   "ORDER BY time_ms DESC, id DESC LIMIT -1 OFFSET ?)", (name, EARLY, MAX_COUNT))
+        db.execute(
+            "DELETE FROM arrivals WHERE id IN (SELECT id FROM arrivals WHERE name = ? AND deadline_ms = ? "
+            "ORDER BY time_ms DESC, id DESC LIMIT -1 OFFSET ?)",
+            (name, EARLY, MAX_COUNT),
+        )
 
     def _insert(self, name: str, deadline_ms: int, arrival: Arrival, ready_ms: int = 0) -> None:
-        self._state.db.execute(f"INSERT INTO arrivals (name, deadline_ms, ready_ms, {_COLUMNS}) "
-                               "VALUES (?,?,?,?,?,?,?,?,?)", (name, deadline_ms, ready_ms, *arrival))
+        self._state.db.execute(
+            f"INSERT INTO arrivals (name, deadline_ms, ready_ms, {_COLUMNS}) VALUES (?,?,?,?,?,?,?,?,?)",
+            (name, deadline_ms, ready_ms, *arrival),
+        )
 
     def _count(self, name: str, deadline_ms: int) -> int:
-        return int(self._store.rows("SELECT count(*) FROM arrivals WHERE name = ? AND deadline_ms = ?",
-                                    name, deadline_ms)[0][0])
+        return int(
+            self._store.rows("SELECT count(*) FROM arrivals WHERE name = ? AND deadline_ms = ?", name, deadline_ms)[0][
+                0
+            ]
+        )
 
     # --- deadlines -----------------------------------------------------------------------------------------------
     def _due(self, command: ExpectationDue) -> dict[str, Any]:
         expectation = self._store.get(command.name)
-        is_current = (expectation is not None and expectation.version == command.version
-                      and 0 < command.passed_ms == self._store.progress(command.name).deadline_ms)
-        if expectation is None or not is_current or 0 < command.deadline_ms <= command.passed_ms or (
-                not self._is_decidable(command.name, command.passed_ms, self._state.stamp_ms)):
+        is_current = (
+            expectation is not None
+            and expectation.version == command.version
+            and 0 < command.passed_ms == self._store.progress(command.name).deadline_ms
+        )
+        if (
+            expectation is None
+            or not is_current
+            or 0 < command.deadline_ms <= command.passed_ms
+            or (not self._is_decidable(command.name, command.passed_ms, self._state.stamp_ms))
+        ):
             return {"decided": False}
         following = Period(command.opens_ms, command.deadline_ms, command.names, command.label)
         self.decide(expectation, following)
@@ -210,8 +267,10 @@ class Deadlines:
     def decide(self, expectation: Expectation, following: Period) -> None:
         """Decides the current deadline, which has passed. The caller must then begin the `following` period."""
         name, terms = expectation.name, expectation.terms
-        self._state.db.execute("UPDATE arrivals SET ready_ms = 0 WHERE name = ? AND deadline_ms = ? AND ready_ms <= ?",
-                               (name, UNASSIGNED, self._state.stamp_ms))
+        self._state.db.execute(
+            "UPDATE arrivals SET ready_ms = 0 WHERE name = ? AND deadline_ms = ? AND ready_ms <= ?",
+            (name, UNASSIGNED, self._state.stamp_ms),
+        )
         self._assign_waiting(terms, name)
         progress = self._store.progress(name)
         deadline_ms = progress.deadline_ms
@@ -222,16 +281,31 @@ class Deadlines:
         doubtful = progress.doubtful_misses + 1 if is_missed and progress.taken_as_late and not has_gap else 0
         ends_chain = doubtful >= MAX_DOUBTFUL_MISSES
         late_until_ms = following.opens_ms if has_gap else (deadline_ms + following.deadline_ms) // 2
-        self._store.update(name, checked_ms=deadline_ms, late_until_ms=0 if ends_chain else late_until_ms,
-                           missing_since_ms=(progress.missing_since_ms or deadline_ms) if is_missed else 0,
-                           doubtful_misses=0 if ends_chain else doubtful, taken_as_late=0, too_small="", files=0,
-                           deadline_ms=0)
+        self._store.update(
+            name,
+            checked_ms=deadline_ms,
+            late_until_ms=0 if ends_chain else late_until_ms,
+            missing_since_ms=(progress.missing_since_ms or deadline_ms) if is_missed else 0,
+            doubtful_misses=0 if ends_chain else doubtful,
+            taken_as_late=0,
+            too_small="",
+            files=0,
+            deadline_ms=0,
+        )
         if is_missed and not self._misses.select("name = ? AND deadline_ms = ? AND names != ''", name, deadline_ms):
-            self._misses.add(name, terms, deadline_ms, _miss_text(terms, progress, ends_chain), names=progress.names,
-                             lacking=terms.min_count - progress.files)
+            self._misses.add(
+                name,
+                terms,
+                deadline_ms,
+                _miss_text(terms, progress, ends_chain),
+                names=progress.names,
+                lacking=terms.min_count - progress.files,
+            )
         self._state.db.execute(
             "DELETE FROM arrivals WHERE name = ?1 AND deadline_ms > 0 AND deadline_ms < ?2 AND deadline_ms NOT IN "
-            f"(SELECT deadline_ms FROM misses WHERE name = ?1 AND state = '{OPEN}')", (name, deadline_ms))
+            f"(SELECT deadline_ms FROM misses WHERE name = ?1 AND state = '{OPEN}')",
+            (name, deadline_ms),
+        )
 
     def restart(self, watch: Watch, period: Period) -> None:
         """Begins a period after the expectation has changed. The files of its previous period are assigned again."""
@@ -239,27 +313,37 @@ class Deadlines:
         if not period.deadline_ms:
             db.execute("DELETE FROM arrivals WHERE name = ?", (name,))
         for number, file, user, size in self._store.rows(
-                "SELECT id, file, user, size FROM arrivals WHERE name = ? AND deadline_ms IN (?,?,?)",
-                name, EARLY, UNASSIGNED, self._store.progress(name).deadline_ms):
+            "SELECT id, file, user, size FROM arrivals WHERE name = ? AND deadline_ms IN (?,?,?)",
+            name,
+            EARLY,
+            UNASSIGNED,
+            self._store.progress(name).deadline_ms,
+        ):
             if not self._store.selects(watch, file, user) or size < watch.terms.min_bytes:
                 db.execute("DELETE FROM arrivals WHERE id = ?", (number,))
         self._begin(watch.terms, name, period)
 
     def _begin(self, terms: Terms, name: str, period: Period) -> None:
         db, undecided_ms = self._state.db, self._store.progress(name).deadline_ms
-        db.execute("UPDATE arrivals SET deadline_ms = ? WHERE name = ? AND deadline_ms = ?",
-                   (UNASSIGNED, name, undecided_ms))
+        db.execute(
+            "UPDATE arrivals SET deadline_ms = ? WHERE name = ? AND deadline_ms = ?", (UNASSIGNED, name, undecided_ms)
+        )
         self._store.update(name, **period._asdict(), files=0)
-        for number, file in self._store.rows("SELECT id, file FROM arrivals WHERE name = ? AND deadline_ms = ?",
-                                             name, EARLY):
+        for number, file in self._store.rows(
+            "SELECT id, file FROM arrivals WHERE name = ? AND deadline_ms = ?", name, EARLY
+        ):
             if self._store.has_name(file, period.names):
                 db.execute("UPDATE arrivals SET deadline_ms = ? WHERE id = ?", (UNASSIGNED, number))
         self._assign_waiting(terms, name)
 
     def _assign_waiting(self, terms: Terms, name: str) -> None:
         for number, *fields in self._store.rows(
-                f"SELECT id, {_COLUMNS} FROM arrivals WHERE name = ? AND deadline_ms = ? AND time_ms <= ? AND "
-                "ready_ms = 0 ORDER BY time_ms, id", name, UNASSIGNED, self._store.progress(name).deadline_ms):
+            f"SELECT id, {_COLUMNS} FROM arrivals WHERE name = ? AND deadline_ms = ? AND time_ms <= ? AND "
+            "ready_ms = 0 ORDER BY time_ms, id",
+            name,
+            UNASSIGNED,
+            self._store.progress(name).deadline_ms,
+        ):
             self._state.db.execute("DELETE FROM arrivals WHERE id = ?", (number,))
             self._assign(terms, self._store.progress(name), Arrival(*fields))
 
@@ -276,15 +360,23 @@ def _is_repeated(progress: Progress, arrival: Arrival, earlier: list[tuple[int, 
     A sender may deliver the same content for each deadline, so "recent" is half of the time between two deadlines.
     """
     recent_ms = (progress.deadline_ms - progress.checked_ms) // 2 if progress.checked_ms else 0
-    return any(abs(arrival.time_ms - time_ms) < recent_ms and (not size or (size, digest) == arrival[2:4])
-               for _, size, digest, time_ms in earlier)
+    return any(
+        abs(arrival.time_ms - time_ms) < recent_ms and (not size or (size, digest) == arrival[2:4])
+        for _, size, digest, time_ms in earlier
+    )
 
 
 def _miss_text(terms: Terms, progress: Progress, ends_chain: bool) -> str:
-    what = clipped(progress.names, 200) + (terms.user and f" from {terms.user}") + (
-        terms.where and f" in {clipped(terms.where, 200)}")
-    parts = [f"{what} did not arrive by {progress.label}" if terms.min_count == 1 else
-             f"only {progress.files} of {terms.min_count} files {what} arrived by {progress.label}"]
+    what = (
+        clipped(progress.names, 200)
+        + (terms.user and f" from {terms.user}")
+        + (terms.where and f" in {clipped(terms.where, 200)}")
+    )
+    parts = [
+        f"{what} did not arrive by {progress.label}"
+        if terms.min_count == 1
+        else f"only {progress.files} of {terms.min_count} files {what} arrived by {progress.label}"
+    ]
     if progress.too_small:
         parts.append(progress.too_small)
     if progress.taken_as_late:

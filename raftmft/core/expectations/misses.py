@@ -37,28 +37,64 @@ class Misses:
         """Returns the misses that match an SQL condition."""
         return [Miss(*row) for row in self._store.rows(f"SELECT * FROM misses WHERE {where}", *values)]
 
-    def page(self, *, state: str | None = None, name: str | None = None, user: str | None = None, since_ms: int = 0,
-             until_ms: int = END, before: int = END, limit: int = -1) -> list[Miss]:
+    def page(
+        self,
+        *,
+        state: str | None = None,
+        name: str | None = None,
+        user: str | None = None,
+        since_ms: int = 0,
+        until_ms: int = END,
+        before: int = END,
+        limit: int = -1,
+    ) -> list[Miss]:
         """Returns up to `limit` misses with ids below `before`, newest first. The times limit their deadlines."""
-        given = {column: value for column, value in (("state", state), ("name", name), ("user", user))
-                 if value is not None}
-        return self.select("".join(f"{column} = ? AND " for column in given) + "deadline_ms >= ? AND deadline_ms < ? "
-                           "AND id < ? ORDER BY id DESC LIMIT ?", *given.values(), since_ms, until_ms, before, limit)
+        given = {
+            column: value for column, value in (("state", state), ("name", name), ("user", user)) if value is not None
+        }
+        return self.select(
+            "".join(f"{column} = ? AND " for column in given) + "deadline_ms >= ? AND deadline_ms < ? "
+            "AND id < ? ORDER BY id DESC LIMIT ?",
+            *given.values(),
+            since_ms,
+            until_ms,
+            before,
+            limit,
+        )
 
     def open_count(self, name: str | None = None) -> int:
         """Returns the number of open misses of one expectation, or of all."""
         where, values = ("", ()) if name is None else ("name = ? AND ", (name,))
-        return sum(count for count, in self._store.rows(
-            f"SELECT count(*) FROM misses WHERE {where}state = '{OPEN}'", *values))
+        return sum(
+            count
+            for (count,) in self._store.rows(f"SELECT count(*) FROM misses WHERE {where}state = '{OPEN}'", *values)
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, name: str, terms: Terms, deadline_ms: int, text: str, *, file: Arrival | None = None,
-            names: str = "", lacking: int = 0) -> int:
+    def add(
+        self,
+        name: str,
+        terms: Terms,
+        deadline_ms: int,
+        text: str,
+        *,
+        file: Arrival | None = None,
+        names: str = "",
+        lacking: int = 0,
+    ) -> int:
         """Reports a miss, and returns its id. `file` is a file that was not collected."""
         number = int(self._settings.get(LAST_MISS, 0)) + 1
         self._settings.put(LAST_MISS, number)
-        miss = Miss(number, name, terms.partner, deadline_ms, clipped(text, MAX_TEXT_CHARS),
-                    file=file.file if file else "", names=names, lacking=lacking)
+        miss = Miss(
+            number,
+            name,
+            terms.partner,
+            deadline_ms,
+            clipped(text, MAX_TEXT_CHARS),
+            file=file.file if file else "",
+            names=names,
+            lacking=lacking,
+        )
         self._trim(name)
         self._state.db.execute(f"INSERT INTO misses VALUES ({','.join('?' * len(miss))})", miss)
         self._store.add_to(name, "missed", 1)
@@ -82,21 +118,29 @@ class Misses:
         actor = clipped(command.actor) or "an administrator"
         for miss in chosen:
             self._close(miss, DISMISSED, self._state.stamp_ms, f"dismissed by {actor}")
-            self._audit.record(EXPECTATION, user=miss.user or None, path=miss.file or None, target=miss.name,
-                               outcome=f"{DISMISSED}: miss {miss.id}, by {actor}")
+            self._audit.record(
+                EXPECTATION,
+                user=miss.user or None,
+                path=miss.file or None,
+                target=miss.name,
+                outcome=f"{DISMISSED}: miss {miss.id}, by {actor}",
+            )
         return {"dismissed": len(chosen)}
 
     def _close(self, miss: Miss, state: str, time_ms: int, resolution: str) -> None:
-        self._state.db.execute("UPDATE misses SET state = ?, resolved_ms = ?, resolution = ?, lacking = 0 WHERE id = ?",
-                               (state, time_ms, resolution, miss.id))
+        self._state.db.execute(
+            "UPDATE misses SET state = ?, resolved_ms = ?, resolution = ?, lacking = 0 WHERE id = ?",
+            (state, time_ms, resolution, miss.id),
+        )
         self._stop_tracking(miss.name, miss.id)
 
     def _trim(self, name: str) -> None:
         """Makes space for one more miss."""
         db = self._state.db
         if db.execute("SELECT count(*) FROM misses WHERE name = ?", (name,)).fetchone()[0] >= MAX_MISSES:
-            (oldest,) = db.execute(f"SELECT id FROM misses WHERE name = ? ORDER BY state = '{OPEN}', id LIMIT 1",
-                                   (name,)).fetchone()
+            (oldest,) = db.execute(
+                f"SELECT id FROM misses WHERE name = ? ORDER BY state = '{OPEN}', id LIMIT 1", (name,)
+            ).fetchone()
             db.execute("DELETE FROM misses WHERE id = ?", (oldest,))
             self._stop_tracking(name, oldest)
 
@@ -104,15 +148,28 @@ class Misses:
         self._state.db.execute("DELETE FROM uncollected WHERE name = ? AND miss = +?", (name, miss))
 
     def _report(self, trigger: str, word: str, miss: Miss, terms: Terms, text: str, file: Arrival | None) -> None:
-        self._audit.record(EXPECTATION, user=miss.user or None, path=file.file if file else None, target=miss.name,
-                           size=file.size if file else None, digest=file.digest if file else None,
-                           outcome=f"{word}: {text}")
+        self._audit.record(
+            EXPECTATION,
+            user=miss.user or None,
+            path=file.file if file else None,
+            target=miss.name,
+            size=file.size if file else None,
+            digest=file.digest if file else None,
+            outcome=f"{word}: {text}",
+        )
         registry = self._rules.registry
         location = file.file if file else terms.folder and f"{terms.folder}/{miss.names}"
-        facts = registry.facts(user=miss.user, file=location, size=file.size if file else 0,
-                               path=location and "/" + location.split("/", 2)[2])
-        facts |= {"name": facts["name"] or miss.names, "digest": file.digest if file else "",
-                  "detail": f"{miss.name}: {text}"}
+        facts = registry.facts(
+            user=miss.user,
+            file=location,
+            size=file.size if file else 0,
+            path=location and "/" + location.split("/", 2)[2],
+        )
+        facts |= {
+            "name": facts["name"] or miss.names,
+            "digest": file.digest if file else "",
+            "detail": f"{miss.name}: {text}",
+        }
         if terms.folder.startswith("/:"):  # a file that waits to be collected may have been moved elsewhere
             facts["folder"] = terms.folder[2:].partition("/")[0]
         for rule in registry.matching(trigger, facts):

@@ -13,8 +13,13 @@ OPEN, RESOLVED, DISMISSED = MISS_STATES = ("open", "resolved", "dismissed")
 MAX_COUNT = 1000
 """The most files that are counted for one deadline."""
 _DIGIT = "[0-9]"
-DATE_PLACEHOLDERS = {"date": f"{_DIGIT * 4}-{_DIGIT * 2}-{_DIGIT * 2}", "yyyy": _DIGIT * 4, "yy": _DIGIT * 2,
-                     "mm": _DIGIT * 2, "dd": _DIGIT * 2}
+DATE_PLACEHOLDERS = {
+    "date": f"{_DIGIT * 4}-{_DIGIT * 2}-{_DIGIT * 2}",
+    "yyyy": _DIGIT * 4,
+    "yy": _DIGIT * 2,
+    "mm": _DIGIT * 2,
+    "dd": _DIGIT * 2,
+}
 """The placeholders of a name pattern, each with a pattern that matches all of its values."""
 PLACEHOLDER = re.compile(r"\{\{(" + "|".join(DATE_PLACEHOLDERS) + r")\}\}")
 

@@ -41,8 +41,11 @@ class Expectations:
         self.collection = Collection(context.state, store, self.history)
         self._arrivals = Arrivals(context.state, namespace, rules, store, self.deadlines, self.collection)
         self._triggers.find_observer = lambda: self._arrivals if store.is_any_enabled else None
-        self.handlers: Handlers = {**combine(self.history, self.deadlines),
-                                   ExpectationSet: self._set, ExpectationsTick: self._tick}
+        self.handlers: Handlers = {
+            **combine(self.history, self.deadlines),
+            ExpectationSet: self._set,
+            ExpectationsTick: self._tick,
+        }
 
     def open_misses(self, limit: int = 100) -> list[Miss]:
         """Returns up to `limit` open misses, newest first."""
@@ -76,8 +79,11 @@ class Expectations:
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing(name))
         if before is not None and before.version != command.version:
-            raise (Refuse(Code.CONFLICT, f"the expectation {name} was changed concurrently; try again")
-                   if command.version else Refuse(Code.EXISTS, f"the expectation {name} already exists"))
+            raise (
+                Refuse(Code.CONFLICT, f"the expectation {name} was changed concurrently; try again")
+                if command.version
+                else Refuse(Code.EXISTS, f"the expectation {name} already exists")
+            )
         if not command.spec:
             for table in ("expectations", "expectation_progress", "arrivals", "uncollected", "misses"):
                 self._state.db.execute(f"DELETE FROM {table} WHERE name = ?", (name,))
@@ -96,8 +102,9 @@ class Expectations:
         state, name, (spec, terms) = self._state, command.name, _parsed(command.spec)
         self.store.index(name, terms)
         has_deadlines = terms.enabled and not terms.collect_s
-        period = Period(command.opens_ms, command.deadline_ms, command.names, command.label) if (
-            has_deadlines) else Period()
+        period = (
+            Period(command.opens_ms, command.deadline_ms, command.names, command.label) if (has_deadlines) else Period()
+        )
         self._audit.admin(_audit_text(name, before.spec if before else None, spec), actor=command.actor)
         state.db.execute("INSERT OR IGNORE INTO expectation_progress (name) VALUES (?)", (name,))
         progress = self.store.progress(name)
@@ -105,8 +112,9 @@ class Expectations:
             self.deadlines.decide(before, period)  # a change just after a deadline must not hide a miss
         if max(progress.checked_ms, before.since_ms if before else 0) > state.stamp_ms + MAX_STEP_BACK_MS:
             self.store.update(name, checked_ms=0, late_until_ms=0, missing_since_ms=0)
-        state.db.execute("INSERT OR REPLACE INTO expectations VALUES (?,?,?,?)",
-                         (name, state.index, state.stamp_ms, command.spec))
+        state.db.execute(
+            "INSERT OR REPLACE INTO expectations VALUES (?,?,?,?)", (name, state.index, state.stamp_ms, command.spec)
+        )
         watch = Watch.of(name, terms)
         self.deadlines.restart(watch, period)
         self.collection.restart(watch, before.terms.collect_s if before else 0)
@@ -128,8 +136,12 @@ def _parsed(text: str) -> tuple[dict[str, Any], Terms]:
         json.dumps(spec, ensure_ascii=False).encode()
     except (ValueError, TypeError, KeyError):
         raise Refuse(Code.INVALID, "the definition of the expectation is malformed") from None
-    if not (terms.names and terms.folder[:1] in ("", "/") and 1 <= terms.min_count <= MAX_COUNT
-            and 0 <= terms.collect_s <= MAX_PERIOD_S):
+    if not (
+        terms.names
+        and terms.folder[:1] in ("", "/")
+        and 1 <= terms.min_count <= MAX_COUNT
+        and 0 <= terms.collect_s <= MAX_PERIOD_S
+    ):
         raise Refuse(Code.INVALID, "the definition of the expectation has a value that is out of range")
     return spec, terms
 

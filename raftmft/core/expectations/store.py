@@ -36,8 +36,12 @@ class Watch(NamedTuple):
     def of(cls, name: str, terms: Terms) -> Watch:
         """Compiles the patterns of an expectation."""
         path = terms.path or (terms.folder if terms.exclude else "")
-        return cls(name, terms, compiled_selection(path, terms.names_of_any_date, terms.exclude),
-                   literal_prefixes(terms.names_of_any_date))
+        return cls(
+            name,
+            terms,
+            compiled_selection(path, terms.names_of_any_date, terms.exclude),
+            literal_prefixes(terms.names_of_any_date),
+        )
 
 
 class ExpectationStore:
@@ -47,8 +51,9 @@ class ExpectationStore:
         self._state, self._settings, self._profiles = state, settings, profiles
         self._has = cache(lambda kind: self.lookup.first(scope_of(kind)) is not None)
         self._sent_names = SentNames(state, settings)
-        self.lookup = Lookup(state, settings, "expectation", lambda: (
-            (one.name, _keys(one.terms)) for one in self.all()))
+        self.lookup = Lookup(
+            state, settings, "expectation", lambda: ((one.name, _keys(one.terms)) for one in self.all())
+        )
         self._watch = lru_cache(MAX_ALIKE + MAX_ALIKE // 10)(self._read_watch)
 
     def rows(self, query: str, *values: Any) -> list[Any]:
@@ -87,8 +92,9 @@ class ExpectationStore:
         if self._profiles and self._profiles.is_private(location):
             return False
         directory = Directory(location.rpartition("/")[0], user, self._profiles) if watch.selection.is_scoped else None
-        return not watch.selection.unmet(directory, name_of(location),
-                                         self._sent_names.of_location(location) if sent is None else sent)
+        return not watch.selection.unmet(
+            directory, name_of(location), self._sent_names.of_location(location) if sent is None else sent
+        )
 
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
         """Yields the enabled expectations that select a file of this sender, whatever its size."""
@@ -113,15 +119,22 @@ class ExpectationStore:
         scopes.update(self._path_scopes(after, user, below=True))
         watches = [self._watch(name) for names in sorted(map(self.lookup.names, scopes)) for name in names]
         source, target = (Directory(location, user, self._profiles) for location in (before, after))
-        return [watch for watch in watches if not watch.selection.is_scoped
-                or watch.selection.reaches(target, source if watch.terms.covers(before) and not is_new else None)]
+        return [
+            watch
+            for watch in watches
+            if not watch.selection.is_scoped
+            or watch.selection.reaches(target, source if watch.terms.covers(before) and not is_new else None)
+        ]
 
     def _path_scopes(self, directory: str, user: str, *, below: bool = False) -> list[bytes]:
         if not self._has(SCOPED):
             return []
         bases = [(sender, tree) for sender in (user, "") for tree in (_tree_of(directory), "")]
-        return sorted(Directory(directory, user, self._profiles).scopes(
-            self.lookup, bases, relative=self._has(RELATIVE), below=below))
+        return sorted(
+            Directory(directory, user, self._profiles).scopes(
+                self.lookup, bases, relative=self._has(RELATIVE), below=below
+            )
+        )
 
     def forget(self) -> None:
         """Clears the caches."""
@@ -141,18 +154,23 @@ class ExpectationStore:
         keys = _keys(terms)
         self.lookup.put(name, keys and keys + Watch.of(name, terms).selection.kind_keys)
         if self.lookup.is_crowded(keys[1:], MAX_ALIKE):
-            raise Refuse(Code.LIMIT, f"{MAX_ALIKE} other expectations are already checked for the same uploads; limit "
-                                     "this one to a user, a subdirectory, or names with a fixed beginning")
+            raise Refuse(
+                Code.LIMIT,
+                f"{MAX_ALIKE} other expectations are already checked for the same uploads; limit "
+                "this one to a user, a subdirectory, or names with a fixed beginning",
+            )
 
     def update(self, name: str, **columns: int | str) -> None:
         """Sets fields of an expectation's progress."""
-        self._state.db.execute(f"UPDATE expectation_progress SET {'=?, '.join(columns)}=? WHERE name = ?",
-                               (*columns.values(), name))
+        self._state.db.execute(
+            f"UPDATE expectation_progress SET {'=?, '.join(columns)}=? WHERE name = ?", (*columns.values(), name)
+        )
 
     def add_to(self, name: str, column: str, amount: int) -> None:
         """Adds to a counter of an expectation's progress."""
-        self._state.db.execute(f"UPDATE expectation_progress SET {column} = {column} + ? WHERE name = ?",
-                               (amount, name))
+        self._state.db.execute(
+            f"UPDATE expectation_progress SET {column} = {column} + ? WHERE name = ?", (amount, name)
+        )
 
 
 def expectation_of(row: tuple[str, int, int, str]) -> Expectation:

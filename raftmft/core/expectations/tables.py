@@ -46,8 +46,10 @@ _LEVEL_10 = (
 )
 
 SENDER = "json_extract(spec, '$.user')"
-PLACE = ("(CASE substr(json_extract(spec, '$.path'), 1, 1) WHEN '/' THEN json_extract(spec, '$.path') "
-         "ELSE json_extract(spec, '$.folder') END || '/')")
+PLACE = (
+    "(CASE substr(json_extract(spec, '$.path'), 1, 1) WHEN '/' THEN json_extract(spec, '$.path') "
+    "ELSE json_extract(spec, '$.folder') END || '/')"
+)
 """The SQL for the location that an expectation watches, followed by a slash."""
 _LEVEL_14 = (
     f"CREATE INDEX expectations_by_sender ON expectations ({SENDER})",
@@ -55,11 +57,15 @@ _LEVEL_14 = (
 )
 
 LAYOUTS = {
-    EXPECTED_FILES: Layout(_LEVEL_10, [
-        Table("expectations", "name", is_configuration=True, is_rehearsed=True),
-        Table("expectation_progress", "name", is_configuration=False, is_rehearsed=True),
-        Table("arrivals", "id", is_configuration=False, is_rehearsed=False),
-        Table("uncollected", "id", is_configuration=False, is_rehearsed=False),
-        Table("misses", "id", is_configuration=False, is_rehearsed=False)]),
+    EXPECTED_FILES: Layout(
+        _LEVEL_10,
+        [
+            Table("expectations", "name", is_configuration=True, is_rehearsed=True),
+            Table("expectation_progress", "name", is_configuration=False, is_rehearsed=True),
+            Table("arrivals", "id", is_configuration=False, is_rehearsed=False),
+            Table("uncollected", "id", is_configuration=False, is_rehearsed=False),
+            Table("misses", "id", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
     RELEASE_0_5: Layout(_LEVEL_14),
 }

@@ -80,8 +80,9 @@ class Space(NamedTuple):
 def check_name(sender: Profile, name: bytes, origin: Origin = UPLOAD) -> None:
     """Raises Refuse(PERMISSION) unless a user may give a file this name."""
     for patterns in map(compiled, sender.name_lists):
-        if ((ALLOWED_NAMES not in origin.exempt and not patterns.allows(name))
-                or (EXCLUDED_NAMES not in origin.exempt and patterns.excludes(name))):
+        if (ALLOWED_NAMES not in origin.exempt and not patterns.allows(name)) or (
+            EXCLUDED_NAMES not in origin.exempt and patterns.excludes(name)
+        ):
             raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
 
 
@@ -132,10 +133,14 @@ class Admission:
         else:
             return
         if sender.is_removed:
-            raise Refuse(Code.INVALID, f"{cause} the removed user {source.sender}; drop the event, and upload the "
-                                       "original as another user if it is wanted")
-        raise Refuse(Code.INVALID, f"{cause} user {source.sender}; ask for another file, or {remedy} and retry the "
-                                   "event")
+            raise Refuse(
+                Code.INVALID,
+                f"{cause} the removed user {source.sender}; drop the event, and upload the "
+                "original as another user if it is wanted",
+            )
+        raise Refuse(
+            Code.INVALID, f"{cause} user {source.sender}; ask for another file, or {remedy} and retry the event"
+        )
 
     def _fits_unwrapped(self, source: Source, names: str, name: bytes) -> bool:
         patterns, exempt = compiled(names), source.origin.exempt
@@ -144,20 +149,34 @@ class Admission:
                 return False
             # A short stem may also occur in the rule's own text. No pattern contains a slash.
             rules_parts = [b"/".join(split(source.stem, 1)) for split in (name.split, name.rsplit)]
-            if any(one.excludes(name) and (one.excludes(source.stem) or not any(map(one.excludes, rules_parts)))
-                   for one in map(compiled, names.split(","))):
+            if any(
+                one.excludes(name) and (one.excludes(source.stem) or not any(map(one.excludes, rules_parts)))
+                for one in map(compiled, names.split(","))
+            ):
                 return False
-        return ALLOWED_NAMES in exempt or patterns.allows(name) or all(
-            one.rstrip("*").endswith(CONTAINERS) or self._namespace.fresh.is_temporary(one.encode())
-            for one in patterns.allowing)
+        return (
+            ALLOWED_NAMES in exempt
+            or patterns.allows(name)
+            or all(
+                one.rstrip("*").endswith(CONTAINERS) or self._namespace.fresh.is_temporary(one.encode())
+                for one in patterns.allowing
+            )
+        )
 
     def quota(self, tree: int) -> Quota:
         """Returns the limits and usage of a home or folder."""
         (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (tree,)).fetchone() or ("",)
         return self._namespace.quota(Principal(0, "", "", max(tree, 0), user, read_only=0, enabled=1), tree)
 
-    def store(self, version: Version, space: Space | None = None, *, goes_on: bool = False, finisher: int = 0,
-              reverts_to: int = 0) -> int:
+    def store(
+        self,
+        version: Version,
+        space: Space | None = None,
+        *,
+        goes_on: bool = False,
+        finisher: int = 0,
+        reverts_to: int = 0,
+    ) -> int:
         """Admits, writes and charges a version, and returns its file. The caller names a new file. Raises Refuse.
 
         `space` defaults to what the version adds to its tree. For `goes_on` and `finisher`, see
@@ -171,7 +190,9 @@ class Admission:
                 self._namespace.gate.replacing(file, goes_on=goes_on, finisher=finisher, author=version.maker)
             state.db.execute(
                 "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
-                "WHERE id=?", (version.mode, *row[4:-1], reverts_to or state.index, file))
+                "WHERE id=?",
+                (version.mode, *row[4:-1], reverts_to or state.index, file),
+            )
             self._namespace.releases += 1
         else:
             state.db.execute(_INSERT, row)
@@ -219,6 +240,17 @@ class Batch:
 
 def _row(state: State, version: Version) -> tuple[Any, ...]:
     now, content = state.now_s, version.content
-    return (state.index, version.mode, version.tree, version.maker, now if version.atime is None else version.atime,
-            now if version.mtime is None else version.mtime, now, content.size, content.depth, content.ids,
-            version.digest, state.index)
+    return (
+        state.index,
+        version.mode,
+        version.tree,
+        version.maker,
+        now if version.atime is None else version.atime,
+        now if version.mtime is None else version.mtime,
+        now,
+        content.size,
+        content.depth,
+        content.ids,
+        version.digest,
+        state.index,
+    )

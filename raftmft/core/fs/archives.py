@@ -40,10 +40,18 @@ class Archives:
         for file in command.files:
             check_path(file.path)
             subject = Subject(file.id if self._is_readable(who, file.id, file.version) else 0)
-            self._audit.record("read_end", user=who.user, path=path_text(file.path), member=who.member,
-                               address=who.address, session=who.session, size=max(0, file.size),
-                               digest=clipped(file.digest), subject=subject if command.is_delivered else None,
-                               outcome="ok" if command.is_delivered else "connection lost")
+            self._audit.record(
+                "read_end",
+                user=who.user,
+                path=path_text(file.path),
+                member=who.member,
+                address=who.address,
+                session=who.session,
+                size=max(0, file.size),
+                digest=clipped(file.digest),
+                subject=subject if command.is_delivered else None,
+                outcome="ok" if command.is_delivered else "connection lost",
+            )
             if command.is_delivered:
                 self._downloads.on_complete(who.session, who.member, path_text(file.path), max(0, file.size))
         return {}

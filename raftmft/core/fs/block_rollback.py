@@ -53,8 +53,11 @@ class BlockRollback:
         if sent is None or sent.state != FRAGMENT or namespace.lookup(sent.parent, sent.name) != (file, FILE):
             return
         tree = namespace.tree_of(file)
-        row = db.execute("SELECT version, mtime, digest, size, depth, ids, since_ms, author FROM ftp_replaced "
-                         "WHERE id = ? AND tree = ?", (sent.undo, tree)).fetchone()
+        row = db.execute(
+            "SELECT version, mtime, digest, size, depth, ids, since_ms, author FROM ftp_replaced "
+            "WHERE id = ? AND tree = ?",
+            (sent.undo, tree),
+        ).fetchone()
         old = None if row is None else Replaced._make(row)
         if old is None and sent.undo != NEW_NAME:
             return
@@ -67,13 +70,24 @@ class BlockRollback:
             result = result.replace("in the trash", "deleted")
         self._blocks.rolled_back(sent)
         namespace.fresh.forget(file)
-        self._audit.record("partial", user=user or None, session=sent.session, size=sent.size,
-                           target=location if tree < 0 else None,
-                           path=namespace.place(user, sent.parent, sent.name).text if user else location,
-                           outcome=f"{ROLLED_BACK}a later block has failed; {result}")
+        self._audit.record(
+            "partial",
+            user=user or None,
+            session=sent.session,
+            size=sent.size,
+            target=location if tree < 0 else None,
+            path=namespace.place(user, sent.parent, sent.name).text if user else location,
+            outcome=f"{ROLLED_BACK}a later block has failed; {result}",
+        )
         if old is not None and namespace.is_current(file, old.version):
-            self._audit.record("retention", path=location, target=location, size=old.size, digest=old.digest,
-                               outcome=f"restored version {old.version}")
+            self._audit.record(
+                "retention",
+                path=location,
+                target=location,
+                size=old.size,
+                digest=old.digest,
+                outcome=f"restored version {old.version}",
+            )
 
     def _released(self) -> None:
         self._namespace.releases += 1
@@ -84,7 +98,8 @@ class BlockRollback:
             self._remove(sent)
             return "the blocks are in the trash"
         mode, *content = self._state.db.execute(
-            "SELECT mode, size, depth, ids FROM inodes WHERE id = ?", (sent.file,)).fetchone()
+            "SELECT mode, size, depth, ids FROM inodes WHERE id = ?", (sent.file,)
+        ).fetchone()
         self._remove(sent)
         self._uploads.partials.put(sent.uid, sent.parent, sent.name, sent.version, Manifest(*content), mode, None)
         self._uploads.partials.release(sent.version)
@@ -94,9 +109,20 @@ class BlockRollback:
         self._trash(sent, quota)
         self._gate.reverting(sent.file, old.version, sent.undo, old.since_ms, old.author)
         tree, mode, atime = self._state.db.execute(
-            "SELECT uid, mode, atime FROM inodes WHERE id = ?", (sent.file,)).fetchone()
-        version = Version(Source(origins.ROLLBACK), tree, sent.name, Manifest(old.size, old.depth, old.ids), old.digest,
-                          mode=mode, atime=atime, mtime=old.mtime, file=sent.file, replaced_bytes=sent.size)
+            "SELECT uid, mode, atime FROM inodes WHERE id = ?", (sent.file,)
+        ).fetchone()
+        version = Version(
+            Source(origins.ROLLBACK),
+            tree,
+            sent.name,
+            Manifest(old.size, old.depth, old.ids),
+            old.digest,
+            mode=mode,
+            atime=atime,
+            mtime=old.mtime,
+            file=sent.file,
+            replaced_bytes=sent.size,
+        )
         self._admission.store(version, reverts_to=old.version)
         # Other uploads may have used the old file's space. One file may exceed the quota, but not any number of them.
         if old.size > sent.size and 0 < quota.quota_bytes < quota.used_bytes - sent.size:

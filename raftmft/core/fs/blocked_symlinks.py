@@ -44,12 +44,15 @@ class BlockedSymlinks:
         The state may change between two items, so the caller can let other work run.
         """
         link = after
-        while self._namespace.symlinks.are_confined and (link := self._state.db.execute(
-                "SELECT min(inode) FROM symlinks WHERE inode > ?", (link,)).fetchone()[0]):
+        while self._namespace.symlinks.are_confined and (
+            link := self._state.db.execute("SELECT min(inode) FROM symlinks WHERE inode > ?", (link,)).fetchone()[0]
+        ):
             parent, name = -1 << 62, b""
             while row := self._state.db.execute(
-                    "SELECT parent, name FROM dentries WHERE inode = ? AND (parent, name) > (?, ?) "
-                    "ORDER BY parent, name LIMIT 1", (link, parent, name)).fetchone():
+                "SELECT parent, name FROM dentries WHERE inode = ? AND (parent, name) > (?, ?) "
+                "ORDER BY parent, name LIMIT 1",
+                (link, parent, name),
+            ).fetchone():
                 parent, name = row
                 yield link, self._finding(link, parent, name)
 
@@ -65,18 +68,23 @@ class BlockedSymlinks:
         if not reason:
             return None
         tree_name = f":{tree.folder}" if tree.folder else self._user(tree.tree)
-        return BlockedSymlink(link, f"/{tree_name}{path_text(path)}", text_of(namespace.target(link)),
-                              self._user(creator), reason)
+        return BlockedSymlink(
+            link, f"/{tree_name}{path_text(path)}", text_of(namespace.target(link)), self._user(creator), reason
+        )
 
     def _mounts(self, tree: Mount, path: Path) -> list[Mount]:
         division = self._namespace.profiles.division(tree.folder)
-        return [tree._replace(at=path_of(at), below=below) for below in division.mounted_above(path[:-1])
-                for at in sorted(division.mount_points[below])[:MAX_MOUNT_POINTS]] or [tree]
+        return [
+            tree._replace(at=path_of(at), below=below)
+            for below in division.mounted_above(path[:-1])
+            for at in sorted(division.mount_points[below])[:MAX_MOUNT_POINTS]
+        ] or [tree]
 
     def _reason(self, link: int, mount: Mount, path: Path) -> str:
         try:
-            self._namespace.find(View(VIRTUAL, VIRTUAL, [Rule(mount, mount.at, ALL)]),
-                                 mount.at + path[len(mount.below):])
+            self._namespace.find(
+                View(VIRTUAL, VIRTUAL, [Rule(mount, mount.at, ALL)]), mount.at + path[len(mount.below) :]
+            )
         except Blocked as blocked:
             return blocked.reason if blocked.inode == link else ""
         except Refuse:

@@ -115,14 +115,24 @@ class Blocks:
 
     def of_file(self, file: int) -> Sent | None:
         """Returns the FTP upload of a file's current content, or None."""
-        return next(iter(self._select(
-            f"file = ?1 AND state != '{TAKEN}' AND version = (SELECT version FROM inodes WHERE id = ?1 AND nlink < 2)",
-            file) if file else ()), None)
+        return next(
+            iter(
+                self._select(
+                    f"file = ?1 AND state != '{TAKEN}' AND version = (SELECT version FROM inodes WHERE id = ?1 AND nlink < 2)",
+                    file,
+                )
+                if file
+                else ()
+            ),
+            None,
+        )
 
     def is_ftp(self, session: int) -> bool:
         """Returns whether this is a live FTP session."""
-        return self._state.db.execute(
-            "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone() is not None
+        return (
+            self._state.db.execute("SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone()
+            is not None
+        )
 
     def may_extend(self, principal: Principal, file: int, rights: int) -> bool:
         """Returns whether an open that does not truncate the file is the next block of this user's upload."""
@@ -144,8 +154,12 @@ class Blocks:
     def may_restart(self, uid: int, file: int) -> bool:
         """Returns whether the user may replace the file without the overwrite right, because it is incomplete."""
         sent = self.of_file(file)
-        return sent is not None and sent.state != WAITING and sent.uid == uid and bool(self._state.db.execute(
-            "SELECT 1 FROM inodes WHERE id = ? AND gid = ?", (file, uid)).fetchone())
+        return (
+            sent is not None
+            and sent.state != WAITING
+            and sent.uid == uid
+            and bool(self._state.db.execute("SELECT 1 FROM inodes WHERE id = ? AND gid = ?", (file, uid)).fetchone())
+        )
 
     def is_late(self, principal: Principal, sent: Sent) -> bool:
         """Returns whether an APPE to the vacant name is a block of the file that a rule has taken from it."""
@@ -180,8 +194,17 @@ class Blocks:
         is_first = is_first and self._settings.level >= RELEASE_0_4 and self.is_ftp(principal.session)
         return self._save(file) if is_first and self._wait_ms(has_blocks=True) else 0
 
-    def published(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int, size: int, *,
-                  is_fresh: bool, undo: int = 0) -> None:
+    def published(
+        self,
+        principal: Principal,
+        opening: Opening,
+        where: tuple[int, bytes],
+        file: int,
+        size: int,
+        *,
+        is_fresh: bool,
+        undo: int = 0,
+    ) -> None:
         """Handles content that was published, or left pending, by any protocol. `where` is (parent, name)."""
         is_fresh = is_fresh or bool(undo)
         if not is_fresh and self._state.cache.may_have_rows["share_links"] and self._settings.level >= RELEASE_0_4:
@@ -190,9 +213,16 @@ class Blocks:
             return
         before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index
         if before is not None and before.file == opening.id:  # inspection has released the pending file
-            self._put(before._replace(file=file, version=version, since_ms=now_ms, expires_ms=now_ms + RESUMABLE_MS,
-                                      until_ms=before.until_ms and now_ms + before.until_ms - before.since_ms,
-                                      undo=undo or before.undo))
+            self._put(
+                before._replace(
+                    file=file,
+                    version=version,
+                    since_ms=now_ms,
+                    expires_ms=now_ms + RESUMABLE_MS,
+                    until_ms=before.until_ms and now_ms + before.until_ms - before.since_ms,
+                    undo=undo or before.undo,
+                )
+            )
             self.failed.append(file)
             return
         has_blocks = bool(undo or (opening.truncate and opening.append))
@@ -210,9 +240,27 @@ class Blocks:
         if (is_fresh or self.is_observed()) and self.is_ftp(principal.session):
             self.moved_on(principal.session)
             wait_ms = self._wait_ms(has_blocks=has_blocks)
-            self._put(Sent(*where, file, version, size, principal.uid, principal.session, WAITING, 0, has_blocks,
-                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS, undo,
-                           _full_bytes(before, opening, size), *_last_block(before, opening, size)))
+            self._put(
+                Sent(
+                    *where,
+                    file,
+                    version,
+                    size,
+                    principal.uid,
+                    principal.session,
+                    WAITING,
+                    0,
+                    has_blocks,
+                    began_with_append,
+                    0,
+                    now_ms,
+                    wait_ms and now_ms + wait_ms,
+                    now_ms + MAX_DELAY_MS,
+                    undo,
+                    _full_bytes(before, opening, size),
+                    *_last_block(before, opening, size),
+                )
+            )
 
     def announced(self, file: int) -> None:
         """Records that the file's content has got events."""
@@ -303,8 +351,10 @@ class Blocks:
         now_ms = self._state.stamp_ms
         expired = self._select("expires_ms < ? ORDER BY expires_ms, parent, name LIMIT ?", now_ms, EXPIRE_AT_ONCE)
         for sent in expired:
-            if self._state.db.execute("SELECT 1 FROM uploads WHERE file = +?1 AND file > 0 UNION ALL SELECT 1 FROM "
-                                      "held WHERE id = ?1", (sent.file,)).fetchone():
+            if self._state.db.execute(
+                "SELECT 1 FROM uploads WHERE file = +?1 AND file > 0 UNION ALL SELECT 1 FROM held WHERE id = ?1",
+                (sent.file,),
+            ).fetchone():
                 self._put(sent._replace(expires_ms=now_ms + MAX_DELAY_MS))
             elif sent.has_events and now_ms < sent.since_ms + RESUMABLE_MS and self.is_ftp(sent.session):
                 self._put(self._without_undo(sent)._replace(expires_ms=sent.since_ms + RESUMABLE_MS))
@@ -317,7 +367,9 @@ class Blocks:
             return NEW_NAME
         self._state.db.execute(
             "INSERT INTO ftp_replaced SELECT ?, id, uid, version, mtime, digest, size, depth, ids, since_ms, author "
-            "FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", (self._state.index, file))
+            "FROM inodes LEFT JOIN ages ON file = id WHERE id = ?",
+            (self._state.index, file),
+        )
         return int(self._state.index)
 
     def _without_undo(self, sent: Sent) -> Sent:

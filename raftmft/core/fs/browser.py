@@ -108,12 +108,23 @@ class FileBrowser:
             digest = ""
         else:
             size, depth, ids, digest = self._state.db.execute(
-                "SELECT size, depth, ids, digest FROM inodes WHERE id = ?", (entry["id"],)).fetchone()
-        return FileRow(user, path_text(path), entry["id"], entry["version"], entry["mtime"], entry["mode"], digest,
-                       Manifest(size, depth, ids), bool(entry.get("partial")))
+                "SELECT size, depth, ids, digest FROM inodes WHERE id = ?", (entry["id"],)
+            ).fetchone()
+        return FileRow(
+            user,
+            path_text(path),
+            entry["id"],
+            entry["version"],
+            entry["mtime"],
+            entry["mode"],
+            digest,
+            Manifest(size, depth, ids),
+            bool(entry.get("partial")),
+        )
 
-    def folder(self, where: str, after: str, limit: int, *, contains: str = "", sort: str = "",
-               offset: int = 0) -> Entries | Rejection:
+    def folder(
+        self, where: str, after: str, limit: int, *, contains: str = "", sort: str = "", offset: int = 0
+    ) -> Entries | Rejection:
         """Lists the published entries of the directory "/USER/path" that sort after the name `after`. Both arguments
         are escaped as for `file`. `contains` selects entries by their name, and `sort` is a key of ORDERS.
 
@@ -140,7 +151,8 @@ class FileBrowser:
         rows = db.execute(
             "SELECT name, i.id, i.kind, mode, uid, gid, atime, mtime, size, nlink, version, target FROM dentries d "
             f"JOIN inodes i ON i.id = d.inode WHERE {selected} {order_by(sort, ORDERS, 'name')} LIMIT ? OFFSET ?",
-            (*values, limit, offset))
+            (*values, limit, offset),
+        )
         return [{**entry_of(row[1:], view.uid), "name": row[0]} for row in rows]
 
     def partials(self, where: str, after: int, limit: int) -> list[PartialRow] | Rejection:
@@ -161,10 +173,20 @@ class FileBrowser:
             "SELECT p.begun, u.name, p.parent, p.name, p.size, p.touched_ms, p.upload "
             f"FROM {unfinished} p JOIN users u USING (uid) "
             "WHERE p.begun > :after AND p.parent IN (SELECT origin FROM above WHERE directory = :top) "
-            "ORDER BY p.begun LIMIT :limit", {"top": resolved.inode, "after": after, "limit": limit}).fetchall()
-        return [PartialRow(begun, uploader, "/" + "".join(self._named(parent, name)), size, touched_ms,
-                           None if upload else touched_ms + EXPIRE_AFTER_MS)
-                for begun, uploader, parent, name, size, touched_ms, upload in rows]
+            "ORDER BY p.begun LIMIT :limit",
+            {"top": resolved.inode, "after": after, "limit": limit},
+        ).fetchall()
+        return [
+            PartialRow(
+                begun,
+                uploader,
+                "/" + "".join(self._named(parent, name)),
+                size,
+                touched_ms,
+                None if upload else touched_ms + EXPIRE_AFTER_MS,
+            )
+            for begun, uploader, parent, name, size, touched_ms, upload in rows
+        ]
 
     def locate(self, where: str) -> tuple[str, View, Path]:
         """Splits a path into the name of its tree (such as "/:inbox"), a view of that tree, and the path within it.
@@ -191,18 +213,28 @@ class FileBrowser:
         rows = self._state.db.execute(
             "SELECT u.id, users.name, u.parent, u.name, u.file, u.session, "
             f"(SELECT size FROM {unfinished} WHERE upload = u.id AND upload > 0) "
-            "FROM uploads u JOIN users USING (uid) WHERE u.id > ? ORDER BY u.id LIMIT ?", (after, limit)).fetchall()
+            "FROM uploads u JOIN users USING (uid) WHERE u.id > ? ORDER BY u.id LIMIT ?",
+            (after, limit),
+        ).fetchall()
         found = []
         for number, user, parent, name, file, session, size in rows:
             parent, name = self._namespace.where(file, parent, name) or (parent, name)  # it may have been renamed
-            found.append({"id": number, "user": user, "path": self._namespace.place(user, parent, name).text,
-                          "session": session, "saved_bytes": size})
+            found.append(
+                {
+                    "id": number,
+                    "user": user,
+                    "path": self._namespace.place(user, parent, name).text,
+                    "session": session,
+                    "saved_bytes": size,
+                }
+            )
         return found
 
     def kept_content(self, version: int) -> Manifest:
         """Returns the manifest of a previous version or a file in the trash. The version must exist."""
-        return Manifest(*self._state.db.execute("SELECT size, depth, ids FROM kept WHERE version = ?",
-                                                (version,)).fetchone())
+        return Manifest(
+            *self._state.db.execute("SELECT size, depth, ids FROM kept WHERE version = ?", (version,)).fetchone()
+        )
 
     def label(self, reference: Reference) -> Label:
         """Describes a reference that `contents` has just returned."""
@@ -214,8 +246,9 @@ class FileBrowser:
             where = db.execute("SELECT parent, name FROM held WHERE id = ?", (key,)).fetchone()
             return Label(*self._place(where), position, f"held file {key}")
         if kind is content_registry.PARTIAL:
-            where = db.execute("SELECT parent, name FROM partials WHERE version = ? AND begun = ?",
-                               (position, key)).fetchone()
+            where = db.execute(
+                "SELECT parent, name FROM partials WHERE version = ? AND begun = ?", (position, key)
+            ).fetchone()
             where = where or db.execute("SELECT parent, name FROM resumable WHERE id = ?", (key,)).fetchone()
             return Label(*self._place(where), position, "unfinished upload")
         if kind is content_registry.SOURCE:
@@ -228,8 +261,11 @@ class FileBrowser:
             where = db.execute("SELECT parent, name FROM tombstones WHERE version = ?", (position,)).fetchone()
             return Label(*self._place(where), position, "upload that a rule has just moved or deleted")
         if kind in (content_registry.VERSION, content_registry.TRASH):
-            tree, path = db.execute("SELECT coalesce(p.path, '/' || ?2), k.path FROM kept k LEFT JOIN policies p "
-                                    "USING (tree) WHERE version = ?1", (key, _NO_TREE)).fetchone()
+            tree, path = db.execute(
+                "SELECT coalesce(p.path, '/' || ?2), k.path FROM kept k LEFT JOIN policies p "
+                "USING (tree) WHERE version = ?1",
+                (key, _NO_TREE),
+            ).fetchone()
             return Label(tree[1:], f"{path} (kept version {key})", key, kind.name)
         if kind in (content_registry.EVENT, content_registry.RESULT):
             if (row := db.execute("SELECT rule, facts FROM events WHERE id = ?", (key,)).fetchone()) is None:
@@ -264,12 +300,17 @@ class FileBrowser:
     def _named(self, parent: int, name: bytes) -> tuple[str, str]:
         """Returns the name of the tree that contains a directory entry, and the entry's path in that tree."""
         tree = self._namespace.tree_of(parent)
-        called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
-                                              "SELECT ':' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        called, root = self._state.db.execute(
+            "SELECT name, home FROM users WHERE uid = ?"
+            if tree > 0
+            else "SELECT ':' || name, id FROM folders WHERE id = ?",
+            (tree,),
+        ).fetchone()
         return called, self._namespace.place(View(tree, root), parent, name).text
 
     def _partial(self, view: View, path: tuple[bytes, ...]) -> tuple[int, int, bytes]:
         row: tuple[int, int, bytes] = self._state.db.execute(
             "SELECT size, depth, ids FROM partials WHERE uid = ? AND parent = ? AND name = ?",
-            (view.uid, self._namespace.find(view, path).parent, path[-1])).fetchone()
+            (view.uid, self._namespace.find(view, path).parent, path[-1]),
+        ).fetchone()
         return row

@@ -117,15 +117,39 @@ class NewFiles:
         target, manifest, record = command.target, command.manifest, self._audit.record
         file = self._state.index
         session, member, address, _, user = principal[:5]
-        record("open", user=user, path=target.path, target=target.label, member=member, address=address,
-               session=session, size=0, outcome="ok, to write")
-        record("publish", user=user, path=place.text, target=place.label, member=member, address=address,
-               session=session, size=manifest.size, digest=command.digest)
+        record(
+            "open",
+            user=user,
+            path=target.path,
+            target=target.label,
+            member=member,
+            address=address,
+            session=session,
+            size=0,
+            outcome="ok, to write",
+        )
+        record(
+            "publish",
+            user=user,
+            path=place.text,
+            target=place.label,
+            member=member,
+            address=address,
+            session=session,
+            size=manifest.size,
+            digest=command.digest,
+        )
         self._namespace.fresh.created(principal, file, target.name, place.rights)
         blocks = self._namespace.fresh.blocks
         if place.rights != ALL or blocks.may_exist or self._state.cache.may_have_rows["share_links"]:
-            blocks.published(principal, Opening(file), (target.parent, target.name), file, manifest.size,
-                             is_fresh=place.rights != ALL)
+            blocks.published(
+                principal,
+                Opening(file),
+                (target.parent, target.name),
+                file,
+                manifest.size,
+                is_fresh=place.rights != ALL,
+            )
         self._batch.add(target.parent, version, space)
         self._directories[target.parent] = (self._state.now_s, target.parent)
         return {}
@@ -134,6 +158,7 @@ class NewFiles:
         """See Series."""
         if self._directories:
             self._batch.flush()
-            self._state.db.executemany("UPDATE inodes SET mtime = ?1, ctime = ?1 WHERE id = ?2",
-                                       self._directories.values())
+            self._state.db.executemany(
+                "UPDATE inodes SET mtime = ?1, ctime = ?1 WHERE id = ?2", self._directories.values()
+            )
             self._directories = {}

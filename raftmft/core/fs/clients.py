@@ -35,8 +35,10 @@ class Clients:
 
     def sessions_of(self, uid: int, client: Client) -> list[int]:
         """Returns the user's live sessions with an equal client. Requires feature level 11."""
-        rows = self._state.db.execute("SELECT id, address FROM sessions WHERE uid = ? AND protocol = ? AND client = ?",
-                                      (uid, client.protocol, client.software))
+        rows = self._state.db.execute(
+            "SELECT id, address FROM sessions WHERE uid = ? AND protocol = ? AND client = ?",
+            (uid, client.protocol, client.software),
+        )
         return [number for number, address in rows if _host(address) == client.host]
 
 

@@ -151,8 +151,7 @@ class NoteSentName(Command):
 
 @command(33, BASELINE, Frees.RARELY)
 class Checkpoint(Command):
-    """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}.
-    """
+    """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}."""
 
     session: int
     upload: int
@@ -367,8 +366,7 @@ class Rmdir(Command):
 
 @command(42, BASELINE)
 class Remove(Command):
-    """Removes a file's name, and the user's partial upload to that name. Value: {"uploads": [IDs of revoked uploads]}.
-    """
+    """Removes a file's name, and the user's partial upload to that name. Value: {"uploads": [IDs of revoked uploads]}."""
 
     session: int
     path: Path
@@ -450,8 +448,12 @@ class Precondition:
 
     def holds_for(self, version: int, mtime: int) -> bool:
         """Returns whether the condition holds for something that is published. A directory has the version 0."""
-        return (not self.must_be_absent and (self.one_of is None or version in self.one_of)
-                and version not in self.none_of and (self.unmodified_since is None or mtime <= self.unmodified_since))
+        return (
+            not self.must_be_absent
+            and (self.one_of is None or version in self.one_of)
+            and version not in self.none_of
+            and (self.unmodified_since is None or mtime <= self.unmodified_since)
+        )
 
 
 @command(285, WEB_ACCESS)
@@ -514,8 +516,7 @@ class ArchiveEnded(Command):
 
 @command(460, RELEASE_0_4, Frees.NEVER)
 class NoteOverwrite(Command):
-    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}.
-    """
+    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}."""
 
     session: int
     parent: int

@@ -87,17 +87,25 @@ _INODES = Source("inodes", "t.version", "t.id", "t.uid", "t.version > 0")
 _REMOVED = "t.version = 0 AND t.ids != x''"
 _REMOVED_INODES = (
     Source("inodes", "o.version", "t.id", "t.uid", f"t.id = o.inode AND {_REMOVED}", via="opens o"),
-    Source("inodes", "max(u.id, u.base)", "t.id", "t.uid", f"t.id = u.file AND u.file > 0 AND {_REMOVED}",
-           via="uploads u"))
+    Source(
+        "inodes", "max(u.id, u.base)", "t.id", "t.uid", f"t.id = u.file AND u.file > 0 AND {_REMOVED}", via="uploads u"
+    ),
+)
 _PARTIALS = Source("partials", "t.version", "t.begun", "t.uid")
 _RESUMABLE = Source("resumable", "t.version", "t.id", "t.uid", "t.version > 0")
-_SOURCES = Source("sources", "t.version", "t.upload", "(SELECT uid FROM uploads WHERE id = t.upload)",
-                  "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)")
+_SOURCES = Source(
+    "sources",
+    "t.version",
+    "t.upload",
+    "(SELECT uid FROM uploads WHERE id = t.upload)",
+    "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)",
+)
 _REPLACED = Source("ftp_replaced", "t.version", "t.id", "t.tree", "t.size > 0")
 # The unary plus prevents SQLite from starting each page's index scan at version 0.
 _KEPT = (
     Source("kept", "t.version", "t.version", "t.tree", f"+t.version >= 0 AND t.version < {FIRST_SYNTHETIC_VERSION}"),
-    Source("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION))
+    Source("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION),
+)
 _EVENTS = Source("events", "t.file_version", "t.id", "t.tree", "t.size > 0 AND t.state != 'done'")
 _RESULTS = Source("event_results", RESULT_POSITION, "t.event", "t.tree", "t.size > 0")
 _LISTED = Source("event_files", "t.file_version", "t.event", "t.tree", "t.size > 0", backed_up="NOT t.is_private")
@@ -108,14 +116,22 @@ _AS2 = Source("as2_contents", "t.version", "coalesce(t.message, 0)", "t.tree", "
 _DROP_KEPT = "only a backup may still have it; to give it up, run raftmft file drop {key}"
 _DROP_EVENT = "run raftmft event drop {key}, and upload the file again"
 
-FILE = ReferenceKind("file", (_INODES,), "upload it again, or remove it", "t.nlink > 0", in_file_totals=True,
-                     is_current=True)
-HELD = ReferenceKind("held", (_INODES,), "run raftmft inspection drop {key}, and upload it again", "t.nlink <= 0",
-                     in_file_totals=True, is_current=True)
+FILE = ReferenceKind(
+    "file", (_INODES,), "upload it again, or remove it", "t.nlink > 0", in_file_totals=True, is_current=True
+)
+HELD = ReferenceKind(
+    "held",
+    (_INODES,),
+    "run raftmft inspection drop {key}, and upload it again",
+    "t.nlink <= 0",
+    in_file_totals=True,
+    is_current=True,
+)
 REMOVED = ReferenceKind("removed", _REMOVED_INODES, "it disappears when it is closed; see raftmft sessions list")
 PARTIAL = ReferenceKind("partial", (_PARTIALS, _RESUMABLE), "upload it again from the start")
-SOURCE = ReferenceKind("source", (_SOURCES, _REPLACED),
-                       "it disappears when the upload ends; see raftmft file list --uploading")
+SOURCE = ReferenceKind(
+    "source", (_SOURCES, _REPLACED), "it disappears when the upload ends; see raftmft file list --uploading"
+)
 VERSION = ReferenceKind("version", _KEPT, _DROP_KEPT, "t.file != 0")
 TRASH = ReferenceKind("trash", _KEPT, _DROP_KEPT, "t.file = 0")
 EVENT = ReferenceKind("event", (_EVENTS,), _DROP_EVENT)
@@ -144,23 +160,29 @@ def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
         after = page[-1][0]
 
 
-def ordered_contents(reader: sqlite3.Connection, after: int, tables: frozenset[str], *,
-                     invert: bool = False) -> sqlite3.Cursor:
+def ordered_contents(
+    reader: sqlite3.Connection, after: int, tables: frozenset[str], *, invert: bool = False
+) -> sqlite3.Cursor:
     """Returns (position, index in KINDS, size, depth, ids) of references above `after`, sorted by position.
 
     They are those that depend on nothing but their own row in one of `tables`, or with `invert`, all others.
     Content that does not belong in a backup is omitted.
     """
-    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}, {kind}",
-                       "{position} > +?1 AND {backed_up}")
+    selects = _selects(
+        _restricted(tables, invert), _tables(reader), "{position}, {kind}", "{position} > +?1 AND {backed_up}"
+    )
     return reader.execute(f"{' UNION ALL '.join(selects)} ORDER BY 1", (after,))
 
 
 @lru_cache(maxsize=2)
 def _restricted(tables: frozenset[str], invert: bool) -> tuple[ReferenceKind, ...]:
-    return tuple(replace(kind, sources=tuple(source for source in kind.sources
-                                             if (source.table in tables and not source.via) != invert))
-                 for kind in KINDS)
+    return tuple(
+        replace(
+            kind,
+            sources=tuple(source for source in kind.sources if (source.table in tables and not source.via) != invert),
+        )
+        for kind in KINDS
+    )
 
 
 def total_bytes(reader: sqlite3.Connection) -> int:
@@ -206,16 +228,20 @@ class ContentIndex:
         """
         db = self._state.db
         kinds = tuple(kind for kind in KINDS if not kind.in_file_totals)
-        samples = " UNION ALL ".join(f"SELECT size FROM ({select} LIMIT {MAX_COUNTED})"
-                                     for select in _selects(kinds, _tables(db), "0", "{position} > 0"))
+        samples = " UNION ALL ".join(
+            f"SELECT size FROM ({select} LIMIT {MAX_COUNTED})"
+            for select in _selects(kinds, _tables(db), "0", "{position} > 0")
+        )
         count, size = db.execute(f"SELECT count(*), total(size) FROM ({samples})").fetchone()
         return count, int(size)
 
 
 def _walk(db: sqlite3.Connection, after: int, limit: int) -> list[Positioned]:
     tables = _tables(db)
-    above, at = (" UNION ALL ".join(_selects(KINDS, tables, "{position}", condition))
-                 for condition in ("{position} > +?1", "{position} = ?1"))
+    above, at = (
+        " UNION ALL ".join(_selects(KINDS, tables, "{position}", condition))
+        for condition in ("{position} > +?1", "{position} = ?1")
+    )
     rows = db.execute(f"{above} ORDER BY 1 LIMIT ?2", (after, limit)).fetchall()
     if len(rows) == limit:
         rows += db.execute(f"SELECT DISTINCT * FROM ({at})", rows[-1][:1])
@@ -257,8 +283,17 @@ def _selects(kinds: tuple[ReferenceKind, ...], tables: frozenset[str], columns: 
     for source, case in cases.items():
         rows = f"{source.via} CROSS JOIN {source.table} t" if source.via else f"{source.table} t"
         # Given two lower bounds, SQLite starts at the first one, so `condition` precedes the source's own.
-        select = (f"SELECT {columns}, t.size, {source.depth}, t.ids FROM {rows} "
-                  f"WHERE {condition} AND {source.where} AND {{kind}} IS NOT NULL")
-        selects.append(select.format(kind=f"{case} END", position=source.position, key=source.key, owner=source.owner,
-                                     backed_up=source.backed_up))
+        select = (
+            f"SELECT {columns}, t.size, {source.depth}, t.ids FROM {rows} "
+            f"WHERE {condition} AND {source.where} AND {{kind}} IS NOT NULL"
+        )
+        selects.append(
+            select.format(
+                kind=f"{case} END",
+                position=source.position,
+                key=source.key,
+                owner=source.owner,
+                backed_up=source.backed_up,
+            )
+        )
     return tuple(selects)

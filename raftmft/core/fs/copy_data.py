@@ -20,8 +20,9 @@ from raftmft.core.state import Refuse, State
 class DataCopies:
     """Applies CopyData."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
+    ) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit = uploads, audit
         self.handlers: Handlers = {CopyData: self.copy}
@@ -33,8 +34,10 @@ class DataCopies:
         """
         principal = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, principal.session)
-        row = self._state.db.execute("SELECT inode, version, path, digest FROM opens WHERE id = ? AND session = ?",
-                                     (command.open, principal.session)).fetchone()
+        row = self._state.db.execute(
+            "SELECT inode, version, path, digest FROM opens WHERE id = ? AND session = ?",
+            (command.open, principal.session),
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         problem = command.content.problem()
@@ -50,8 +53,16 @@ class DataCopies:
         inode, version, path, digest = row
         self._uploads.add_source(upload.id, inode, version, command.content)
         self._audit.record(
-            "copy", user=principal.user, path=path, target=place.text, member=principal.member,
-            address=principal.address, session=principal.session, size=command.size, digest=digest)
+            "copy",
+            user=principal.user,
+            path=path,
+            target=place.text,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=command.size,
+            digest=digest,
+        )
         return {"version": version}
 
     def _replaced(self, upload: Upload) -> int:

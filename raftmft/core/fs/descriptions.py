@@ -82,14 +82,19 @@ class Descriptions:
         return quota.largest_size(saved=saved, replaced=replaced) if quota.quota_bytes else MAX_FILE_SIZE
 
     def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, Entry | None]:
-        looked = (self._namespace.visitors.look(principal, path, follow=follow) if principal.is_visitor
-                  else self._namespace.look(principal.user, path, follow=follow))
+        looked = (
+            self._namespace.visitors.look(principal, path, follow=follow)
+            if principal.is_visitor
+            else self._namespace.look(principal.user, path, follow=follow)
+        )
         if isinstance(looked, Rejection):
             raise Refuse(looked.code, looked.text)
         entry = looked["entry"]
         # The resolved path has no links left. To the visitor of a request link, it does not reveal any.
-        return (self._namespace.find(principal.user, tuple(looked["path"]), follow=False),
-                None if entry is None or entry.get("partial") else entry)
+        return (
+            self._namespace.find(principal.user, tuple(looked["path"]), follow=False),
+            None if entry is None or entry.get("partial") else entry,
+        )
 
     def _rights(self, principal: Principal, resolved: Resolved) -> int:
         """Returns the rights that are in effect. A directory that leads to a grant can be listed, to show that way."""

@@ -39,15 +39,19 @@ class DirectoryLimits:
         """Raises Refuse(QUOTA) if `more` additional directories or links would exceed the tree's limit."""
         if self._settings.level < SAFE_TRASH or not more:
             return
-        kind, query = ((USER, "SELECT name FROM users WHERE uid = ?") if tree > 0 else
-                       (FOLDER, "SELECT name FROM folders WHERE id = ?"))
+        kind, query = (
+            (USER, "SELECT name FROM users WHERE uid = ?")
+            if tree > 0
+            else (FOLDER, "SELECT name FROM folders WHERE id = ?")
+        )
         (name,) = self._state.db.execute(query, (tree,)).fetchone()
         limit = self._catalog.terms(kind, name).get("max_directories") or self._options.get(DIRECTORIES_KEY)
         if 0 < limit < self.count(tree) + more:
             free = max(0, limit - self.count(tree))
             amounts = f": {more} needed, {free} free" if self._settings.level >= RELEASE_0_4 else ""
-            raise Refuse(Code.QUOTA,
-                         f"the limit of {limit} directories and links is reached{amounts}; remove some first")
+            raise Refuse(
+                Code.QUOTA, f"the limit of {limit} directories and links is reached{amounts}; remove some first"
+            )
 
     def forget(self, tree: int) -> None:
         """Deletes the count of a tree that was removed."""
@@ -62,10 +66,14 @@ class DirectoryLimits:
         (after,) = db.execute("SELECT inode FROM directory_scan").fetchone()
         if after == _SCANNED:
             return False
-        (last,) = db.execute("SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?",
-                             (after, SCAN_AT_ONCE)).fetchone() or (_SCANNED,)
-        db.execute("INSERT INTO directory_counts SELECT uid, sum(nlink - (kind = 1)) FROM inodes WHERE id > ? AND "
-                   "id <= ? AND nlink > (kind = 1) GROUP BY uid "
-                   "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names", (after, last))
+        (last,) = db.execute(
+            "SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?", (after, SCAN_AT_ONCE)
+        ).fetchone() or (_SCANNED,)
+        db.execute(
+            "INSERT INTO directory_counts SELECT uid, sum(nlink - (kind = 1)) FROM inodes WHERE id > ? AND "
+            "id <= ? AND nlink > (kind = 1) GROUP BY uid "
+            "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names",
+            (after, last),
+        )
         db.execute("UPDATE directory_scan SET inode = ?", (last,))
         return bool(last != _SCANNED)

@@ -22,7 +22,14 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.state import State
 
 CLOSED, LOST, STALLED, FAILED, CHECKSUM, UNKNOWN, ARCHIVED = ENDINGS = (
-    "closed", "lost", "stalled", "failed", "checksum", "unknown", "archived")
+    "closed",
+    "lost",
+    "stalled",
+    "failed",
+    "checksum",
+    "unknown",
+    "archived",
+)
 """The ways in which a read can end. STALLED is a connection that was lost after at least STALL_S without a request, so
 the client may already have resumed elsewhere. ARCHIVED is a file in a zip archive (archives.py).
 """
@@ -101,20 +108,26 @@ class Downloads:
             if row:
                 db.execute("DELETE FROM downloads WHERE version = ? AND user = ?", key)
             return True
-        db.execute("INSERT OR REPLACE INTO downloads VALUES (?,?,?,?)",
-                   (*key, self._state.now_ms, json.dumps(asdict(progress))))
+        db.execute(
+            "INSERT OR REPLACE INTO downloads VALUES (?,?,?,?)",
+            (*key, self._state.now_ms, json.dumps(asdict(progress))),
+        )
         return False
 
     def _is_resumed(self, progress: _Progress, read: Read) -> bool:
-        return (0 < progress.interrupted_at < progress.resumed_at
-                and Ranges([*progress.received, *progress.sent]).covers(progress.size)
-                and not self._is_open_elsewhere(read))
+        return (
+            0 < progress.interrupted_at < progress.resumed_at
+            and Ranges([*progress.received, *progress.sent]).covers(progress.size)
+            and not self._is_open_elsewhere(read)
+        )
 
     def _is_open_elsewhere(self, read: Read) -> bool:
         visitor = self.visitor_of(read.session)
-        rows = self._state.db.execute("SELECT DISTINCT session FROM opens WHERE inode = ? AND version = ? AND user = ?",
-                                      (read.inode, read.version, read.user)).fetchall()
-        return any(self.visitor_of(session) == visitor for session, in rows)
+        rows = self._state.db.execute(
+            "SELECT DISTINCT session FROM opens WHERE inode = ? AND version = ? AND user = ?",
+            (read.inode, read.version, read.user),
+        ).fetchall()
+        return any(self.visitor_of(session) == visitor for (session,) in rows)
 
     def sweep(self) -> bool:
         """Deletes progress that is older than KEEP_MS, and the oldest rows in excess of MAX_KEPT. Returns True if there
@@ -122,10 +135,14 @@ class Downloads:
         """
         db = self._state.db
         row = db.execute("SELECT touched_ms FROM downloads ORDER BY 1 DESC LIMIT 1 OFFSET ?", (MAX_KEPT,)).fetchone()
-        return EXPIRE_AT_ONCE == db.execute(
-            "DELETE FROM downloads WHERE (version, user) IN (SELECT version, user FROM downloads WHERE touched_ms <= ? "
-            "ORDER BY touched_ms, version, user LIMIT ?)",
-            (max(row[0] if row else 0, self._state.now_ms - KEEP_MS), EXPIRE_AT_ONCE)).rowcount
+        return (
+            EXPIRE_AT_ONCE
+            == db.execute(
+                "DELETE FROM downloads WHERE (version, user) IN (SELECT version, user FROM downloads WHERE touched_ms <= ? "
+                "ORDER BY touched_ms, version, user LIMIT ?)",
+                (max(row[0] if row else 0, self._state.now_ms - KEEP_MS), EXPIRE_AT_ONCE),
+            ).rowcount
+        )
 
 
 def _interrupt(progress: _Progress, read: Read) -> None:

@@ -36,8 +36,9 @@ MAX_REMEMBERED_UPLOADS = 10_000
 class FailureRecords:
     """Applies RecordFailures, and records the uploads that nobody is left to report."""
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace, uploads: Uploads,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: Settings, namespace: Namespace, uploads: Uploads, audit: AuditWriter
+    ) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._uploads, self._audit = uploads, audit
         self.handlers: Handlers = {RecordFailures: self._record_batch}
@@ -70,7 +71,9 @@ class FailureRecords:
             return
         rows = self._state.db.execute(
             "SELECT id, parent, name, file, (SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
-            "FROM uploads u WHERE session = ? AND base >= 0 ORDER BY id", (who.session,)).fetchall()
+            "FROM uploads u WHERE session = ? AND base >= 0 ORDER BY id",
+            (who.session,),
+        ).fetchall()
         rows = [row for row in rows if not self._was_recorded(row[0])]
         if not rows:
             return
@@ -78,17 +81,26 @@ class FailureRecords:
         cause = (UPLOAD_FAILED, "connection lost", f"the session ended before the upload was complete: {why}")
         for _, parent, name, file, size in rows[:MAX_LISTED_UPLOADS]:
             place = self._namespace.place(who.user, *(self._namespace.where(file, parent, name) or (parent, name)))
-            self._write(who.member, FailedOperation(*cause, 1, who.user, who.address, who.session, place.text,
-                                                    place.label, size))
+            self._write(
+                who.member,
+                FailedOperation(*cause, 1, who.user, who.address, who.session, place.text, place.label, size),
+            )
         if unlisted := len(rows[MAX_LISTED_UPLOADS:]):
             self._write(who.member, FailedOperation(*cause, unlisted, who.user, who.address, who.session))
 
     def _write(self, member: str, failure: FailedOperation) -> None:
         outcome = Failure(failure.reason, clipped(failure.detail, MAX_DETAIL_CHARS), failure.times)
         self._audit.record(
-            failure.kind, user=failure.user and clipped(failure.user), path=failure.path and one_line(failure.path),
-            target=failure.label and one_line(failure.label), member=member, session=failure.session,
-            address=failure.address and clipped(failure.address), size=failure.size, outcome=outcome.text)
+            failure.kind,
+            user=failure.user and clipped(failure.user),
+            path=failure.path and one_line(failure.path),
+            target=failure.label and one_line(failure.label),
+            member=member,
+            session=failure.session,
+            address=failure.address and clipped(failure.address),
+            size=failure.size,
+            outcome=outcome.text,
+        )
 
     def _was_recorded(self, upload: int) -> bool:
         return bool(self._state.db.execute("DELETE FROM failed_uploads WHERE upload = ?", (upload,)).rowcount)
@@ -96,5 +108,7 @@ class FailureRecords:
     def _remember(self, uploads: list[int]) -> None:
         db = self._state.db
         db.executemany("INSERT INTO failed_uploads (upload) VALUES (?)", [(upload,) for upload in uploads])
-        db.execute("DELETE FROM failed_uploads WHERE number <= (SELECT max(number) FROM failed_uploads) - ?",
-                   (MAX_REMEMBERED_UPLOADS,))
+        db.execute(
+            "DELETE FROM failed_uploads WHERE number <= (SELECT max(number) FROM failed_uploads) - ?",
+            (MAX_REMEMBERED_UPLOADS,),
+        )

@@ -84,7 +84,8 @@ class FreshUploads:
             "SELECT f.uid, session, gid, size, until_ms - period_ms FROM fresh f JOIN inodes i ON id = file AND "
             "i.version = f.version WHERE file = ?1 AND nlink < 2 AND "
             "(?2 OR until_ms BETWEEN ?3 AND ?3 + period_ms + ?4)",
-            (file, is_being_written, self._state.stamp_ms, FRESH_MS)).fetchone()
+            (file, is_being_written, self._state.stamp_ms, FRESH_MS),
+        ).fetchone()
         return None if row is None else Fresh._make(row)
 
     def is_sender(self, uid: int, file: int, rights: int) -> bool:
@@ -125,8 +126,10 @@ class FreshUploads:
         """Like `published`, for a new file that has no row yet, while neither rules nor retention apply."""
         if rights != ALL:
             period_ms = TEMPORARY_MS if self.is_temporary(name) else FRESH_MS
-            self._state.db.execute("INSERT INTO fresh VALUES (?,?,?,?,?,?)", (
-                file, file, principal.uid, principal.session, period_ms, self._state.stamp_ms + period_ms))
+            self._state.db.execute(
+                "INSERT INTO fresh VALUES (?,?,?,?,?,?)",
+                (file, file, principal.uid, principal.session, period_ms, self._state.stamp_ms + period_ms),
+            )
 
     def published(self, principal: Principal, file: int, name: bytes, rights: int) -> bool:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
@@ -135,9 +138,13 @@ class FreshUploads:
         may_have_rows = self._state.cache.may_have_rows
         if rights == ALL and not (may_have_rows["rules"] or may_have_rows["policies"]):
             return False
-        if self.is_on and (rights != ALL or self._state.db.execute(
+        if self.is_on and (
+            rights != ALL
+            or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
-                (file,)).fetchone()):
+                (file,),
+            ).fetchone()
+        ):
             self._put(file, principal.uid, principal.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
             return True
         return False
@@ -174,9 +181,13 @@ class FreshUploads:
             left -= self._state.db.execute(
                 f"DELETE FROM fresh WHERE file IN (SELECT file FROM fresh f WHERE until_ms {comparison} ? AND "
                 "NOT EXISTS (SELECT 1 FROM uploads u WHERE u.file = f.file AND u.file > 0) ORDER BY until_ms, file "
-                "LIMIT ?)", (bound_ms, left)).rowcount
+                "LIMIT ?)",
+                (bound_ms, left),
+            ).rowcount
         return not left
 
     def _put(self, file: int, uid: int, session: int, period_ms: int) -> None:
-        self._state.db.execute("INSERT OR REPLACE INTO fresh SELECT id, version, ?, ?, ?, ? FROM inodes WHERE id = ?",
-                               (uid, session, period_ms, self._state.stamp_ms + period_ms, file))
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO fresh SELECT id, version, ?, ?, ?, ? FROM inodes WHERE id = ?",
+            (uid, session, period_ms, self._state.stamp_ms + period_ms, file),
+        )

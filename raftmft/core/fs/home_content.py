@@ -43,8 +43,10 @@ class HomeContent:
         Returns those of at least LEAST_OFFERED bytes, newest first, and the next `before`, which is 0 at the end.
         """
         between = "uid = ? AND version > ? AND version > 0 AND version < ?"
-        (last,) = self._db.execute(f"SELECT version FROM inodes WHERE {between} ORDER BY version DESC LIMIT 1 OFFSET ?",
-                                   (uid, after, before, limit - 1)).fetchone() or (0,)
+        (last,) = self._db.execute(
+            f"SELECT version FROM inodes WHERE {between} ORDER BY version DESC LIMIT 1 OFFSET ?",
+            (uid, after, before, limit - 1),
+        ).fetchone() or (0,)
         return self._select(between, uid, max(after, last - 1), before), last
 
     def among(self, files: Sequence[int]) -> list[Published]:
@@ -52,11 +54,17 @@ class HomeContent:
         return self._select("id IN (SELECT value FROM json_each(?)) AND +version > 0", json.dumps(files))
 
     def _select(self, condition: str, *parameters: int | str) -> list[Published]:
-        rows = self._db.execute(f"SELECT id, version, size, depth, ids FROM inodes WHERE {condition} AND size >= ? "
-                                "ORDER BY version DESC", (*parameters, LEAST_OFFERED))
+        rows = self._db.execute(
+            f"SELECT id, version, size, depth, ids FROM inodes WHERE {condition} AND size >= ? ORDER BY version DESC",
+            (*parameters, LEAST_OFFERED),
+        )
         return [Published(file, version, Manifest(size, depth, ids)) for file, version, size, depth, ids in rows]
 
     def is_current(self, uid: int, file: int, version: int) -> bool:
         """Returns whether the file is still in the home, has a name, and has this version."""
-        return self._db.execute("SELECT 1 FROM inodes WHERE id = ? AND version = ? AND uid = ? AND nlink > 0",
-                                (file, version, uid)).fetchone() is not None
+        return (
+            self._db.execute(
+                "SELECT 1 FROM inodes WHERE id = ? AND version = ? AND uid = ? AND nlink > 0", (file, version, uid)
+            ).fetchone()
+            is not None
+        )

@@ -77,15 +77,26 @@ class InlineUploads:
     learn of the CLOSE that follows an fsync.
     """
 
-    def __init__(self, context: Context, fs: FsDomain, publish: Handler, has_rules: Callable[[], bool],
-                 is_inspected: Callable[[Principal, Resolved], bool],
-                 is_observed: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        publish: Handler,
+        has_rules: Callable[[], bool],
+        is_inspected: Callable[[Principal, Resolved], bool],
+        is_observed: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._state, self._settings, self._options, self._audit = context
         self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
         self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
         self._is_observed = is_observed
-        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register, PublishInline: self._put_live,
-                                   PublishStaged: self._publish_staged, PrepareOverwrite: self._prepare_overwrite}
+        self.handlers: Handlers = {
+            PutFile: self._put,
+            RegisterUpload: self._register,
+            PublishInline: self._put_live,
+            PublishStaged: self._publish_staged,
+            PrepareOverwrite: self._prepare_overwrite,
+        }
 
     def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
         """Checks an open with CREAT, and changes nothing. `mode` is that of a new file.
@@ -104,7 +115,8 @@ class InlineUploads:
             if not truncate or self._is_watched(resolved.inode):
                 return None
             mode, base = self._state.db.execute(
-                "SELECT mode, version FROM inodes WHERE id = ?", (resolved.inode,)).fetchone()
+                "SELECT mode, version FROM inodes WHERE id = ?", (resolved.inode,)
+            ).fetchone()
         else:
             # Without TRUNC, the open may be an attempt to resume a file that a rule has taken (rules/actions).
             may_resume = not truncate and self._has_rules()
@@ -112,9 +124,15 @@ class InlineUploads:
                 return None
             base = 0
         profile = self._namespace.profiles.of(principal.user)
-        target = UploadTarget(resolved.parent, resolved.name, resolved.inode, base,
-                              FILE_MODE if mode is None else mode & PERMISSION_BITS, path_text(resolved.path),
-                              profile.view.label(resolved.path))
+        target = UploadTarget(
+            resolved.parent,
+            resolved.name,
+            resolved.inode,
+            base,
+            FILE_MODE if mode is None else mode & PERMISSION_BITS,
+            path_text(resolved.path),
+            profile.view.label(resolved.path),
+        )
         return Prepared(target, profile.max_upload_bytes)
 
     def may_put_live(self, session: int, path: Path, file: int) -> bool:
@@ -152,10 +170,20 @@ class InlineUploads:
         """
         check_length(command)
         upload = self._opened(command.session, command.target)
-        stays_live = command.goes_on and (self._is_watched(upload.file or upload.parent) or self._is_observed()
-                                          or self._namespace.fresh.blocks.is_shared(upload.parent))
-        publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,
-                          command.attrs, goes_on=stays_live)
+        stays_live = command.goes_on and (
+            self._is_watched(upload.file or upload.parent)
+            or self._is_observed()
+            or self._namespace.fresh.blocks.is_shared(upload.parent)
+        )
+        publish = Publish(
+            command.session,
+            upload.id,
+            command.manifest,
+            self._settings.placement,
+            command.digest,
+            command.attrs,
+            goes_on=stays_live,
+        )
         value = self._publish_unlisted(upload, publish)
         if not command.goes_on:
             return {}
@@ -169,15 +197,25 @@ class InlineUploads:
         check_length(command)
         if self._uploads.live(command.upload, command.session).base <= 0:  # visitors and tus have further handlers
             raise Refuse(Code.INVALID, "the upload does not replace a file")
-        return self._publish_without_cleanup(Publish(
-            command.session, command.upload, command.manifest, self._settings.placement, command.digest, command.attrs))
+        return self._publish_without_cleanup(
+            Publish(
+                command.session,
+                command.upload,
+                command.manifest,
+                self._settings.placement,
+                command.digest,
+                command.attrs,
+            )
+        )
 
     def _publish_staged(self, command: PublishStaged) -> dict[str, Any]:
         if command.manifest.size > MAX_STAGED_BYTES:
             raise Refuse(Code.INVALID, "a staged upload must be smaller than a chunk")
         upload = self._opened(command.session, command.target)
-        return self._publish_unlisted(upload, Publish(
-            command.session, upload.id, command.manifest, command.placement, command.digest, command.attrs))
+        return self._publish_unlisted(
+            upload,
+            Publish(command.session, upload.id, command.manifest, command.placement, command.digest, command.attrs),
+        )
 
     def _publish_unlisted(self, upload: Upload, publish: Publish) -> dict[str, Any]:
         return self._uploads.while_live(upload, partial(self._publish_without_cleanup, publish))
@@ -194,7 +232,8 @@ class InlineUploads:
             return {}
         target = prepared.target
         self._uploads.overwrites.note(
-            NoteOverwrite(command.session, target.parent, target.name, target.file, target.base, True, b""))
+            NoteOverwrite(command.session, target.parent, target.name, target.file, target.base, True, b"")
+        )
         return {"target": list(astuple(target)), "most": prepared.max_size}
 
     def _register(self, command: RegisterUpload) -> dict[str, Any]:
@@ -213,9 +252,17 @@ class InlineUploads:
     def _opened(self, session: int, target: UploadTarget) -> Upload:
         """Records the open in the audit log, and returns the upload, which is not live yet."""
         principal = session_of(self._state, session)
-        self._audit.record("open", user=principal.user, path=target.path, member=principal.member,
-                           address=principal.address, session=session, size=0, outcome="ok, to write",
-                           target=target.label)
+        self._audit.record(
+            "open",
+            user=principal.user,
+            path=target.path,
+            member=principal.member,
+            address=principal.address,
+            session=session,
+            size=0,
+            outcome="ok, to write",
+            target=target.label,
+        )
         return self._bound(principal, target)
 
     def _bound(self, principal: Principal, target: UploadTarget) -> Upload:
@@ -224,5 +271,15 @@ class InlineUploads:
         file, place = target.file, (target.parent, target.name)
         if file and self._has_rules() and self._namespace.where(file, *place) != place:
             file = 0  # a rule that was added since the open may have taken the file; see Uploads.detach
-        return Upload(self._state.index, principal.session, principal.uid, *place, file, target.base, truncate=1,
-                      exclusive=0, append=0, mode=target.mode & PERMISSION_BITS)
+        return Upload(
+            self._state.index,
+            principal.session,
+            principal.uid,
+            *place,
+            file,
+            target.base,
+            truncate=1,
+            exclusive=0,
+            append=0,
+            mode=target.mode & PERMISSION_BITS,
+        )

@@ -36,9 +36,18 @@ class Moves:
         within its directory.
         """
         fresh = self._namespace.fresh
-        return source.kind == FILE and source.parent == target.parent and (fresh.is_temporary(source.name) or (
-            fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
-            and not fresh.is_temporary(target.name)))
+        return (
+            source.kind == FILE
+            and source.parent == target.parent
+            and (
+                fresh.is_temporary(source.name)
+                or (
+                    fresh.get(source.inode) is not None
+                    and fresh.names.is_provisional(source.name)
+                    and not fresh.is_temporary(target.name)
+                )
+            )
+        )
 
     def _is_part_of_upload(self, principal: Principal, source: Resolved, target: Resolved) -> bool:
         """Returns whether the write right is sufficient for the rename."""
@@ -47,8 +56,9 @@ class Moves:
             return False
         if source.kind is None:  # the source is the session's own unpublished upload, or does not exist
             return namespace.fresh.is_on
-        return ((self.finishes(source, target) and namespace.maker(source.inode) == principal.uid)
-                or namespace.fresh.may_rename(principal.uid, source.inode, target.name, source.rights))
+        return (
+            self.finishes(source, target) and namespace.maker(source.inode) == principal.uid
+        ) or namespace.fresh.may_rename(principal.uid, source.inode, target.name, source.rights)
 
     def check(self, principal: Principal, source: Resolved, target: Resolved, *, replace: bool) -> None:
         """Raises Refuse unless the user may request this rename.
@@ -67,7 +77,8 @@ class Moves:
         elif not self._is_part_of_upload(principal, source, target):
             need(source.rights & target.rights, RENAME)
         is_placeholder = source.kind == FILE and self._namespace.fresh.may_replace(
-            principal.uid, target.inode, target.rights)
+            principal.uid, target.inode, target.rights
+        )
         if replace and target.kind is not None and not is_placeholder:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
         if source.kind != DIRECTORY:
@@ -97,8 +108,12 @@ class Moves:
             if profile.view.is_private(source.path):  # the home's expiry period begins only now
                 gate.arrived_all(files, source.tree, target.tree)
             return
-        written = {inode for inode, in db.execute(
-            "SELECT CASE file WHEN 0 THEN parent ELSE file END FROM uploads UNION SELECT parent FROM partials")}
+        written = {
+            inode
+            for (inode,) in db.execute(
+                "SELECT CASE file WHEN 0 THEN parent ELSE file END FROM uploads UNION SELECT parent FROM partials"
+            )
+        }
         if any(row[0] in written for row in rows):
             raise Refuse(Code.CONFLICT, "an upload there is not finished; finish or remove it first")
         sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
@@ -107,9 +122,13 @@ class Moves:
         gate.leaving(source.tree, lambda: self._paths(source, files))
         gate.history.crossing([row[0] for row in rows], source.tree, target.tree)
         # A symbolic link keeps its creator. Otherwise it would gain the rights of whoever moves it.
-        self._state.for_ids(f"UPDATE inodes SET uid = ?, gid = CASE WHEN kind = {LINK} AND ? THEN gid ELSE ? END "
-                            "WHERE id IN ({ids})", [row[0] for row in rows],
-                            target.tree, self._namespace.symlinks.are_confined, principal.uid)
+        self._state.for_ids(
+            f"UPDATE inodes SET uid = ?, gid = CASE WHEN kind = {LINK} AND ? THEN gid ELSE ? END WHERE id IN ({{ids}})",
+            [row[0] for row in rows],
+            target.tree,
+            self._namespace.symlinks.are_confined,
+            principal.uid,
+        )
         gate.arrived_all(files, source.tree, target.tree)
 
     def _paths(self, source: Resolved, files: list[int]) -> list[tuple[int, str]]:
@@ -119,7 +138,8 @@ class Moves:
         while directories:
             parent = directories.pop()
             for name, inode, kind in self._state.db.execute(
-                    "SELECT name, inode, kind FROM dentries WHERE parent = ?", (parent,)):
+                "SELECT name, inode, kind FROM dentries WHERE parent = ?", (parent,)
+            ):
                 paths[inode] = f"{paths[parent]}/{text_of(name)}"
                 if kind == DIRECTORY:
                     directories.append(inode)

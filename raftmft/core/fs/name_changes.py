@@ -46,13 +46,20 @@ MAX_NAMES_PER_FILE = 65_000
 class NameChanges:
     """Applies the commands that change names."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
+    ) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit, self._moves = uploads, audit, Moves(state, namespace)
         self.handlers: Handlers = {
-            Mkdir: self.mkdir, Rmdir: self.rmdir, Remove: self.remove, Rename: self.rename, SetStat: self.setstat,
-            Symlink: self.symlink, Link: self.link}
+            Mkdir: self.mkdir,
+            Rmdir: self.rmdir,
+            Remove: self.remove,
+            Rename: self.rename,
+            SetStat: self.setstat,
+            Symlink: self.symlink,
+            Link: self.link,
+        }
 
     def mkdir(self, command: Mkdir) -> dict[str, Any]:
         """Creates an empty directory."""
@@ -120,8 +127,10 @@ class NameChanges:
         resolved = self._namespace.find(principal.user, command.path, follow=False)
         need(resolved.rights, DELETE)
         check_removable(resolved)
-        if (resolved.path == resolved.rule.mount.at
-                or resolved.path in self._namespace.view(principal.user).above_mounts):
+        if (
+            resolved.path == resolved.rule.mount.at
+            or resolved.path in self._namespace.view(principal.user).above_mounts
+        ):
             raise Refuse(Code.BUSY, "a mount, and what leads to it, cannot be removed")
         if resolved.kind is None:
             raise not_found(command.path)
@@ -180,10 +189,12 @@ class NameChanges:
             if target.kind is not None:
                 self._clear_target(principal, source.kind, target)
             if source.name == target.name:
-                namespace.sent_names.put(target.parent, target.name,
-                                         namespace.sent_names.at(source.parent, source.name))
-            namespace.drop_name(source.parent, source.name,
-                                principal.uid if self._moves.finishes(source, target) else 0)
+                namespace.sent_names.put(
+                    target.parent, target.name, namespace.sent_names.at(source.parent, source.name)
+                )
+            namespace.drop_name(
+                source.parent, source.name, principal.uid if self._moves.finishes(source, target) else 0
+            )
             if source.rule != target.rule:
                 self._moves.carry(principal, source, target)
             self._put_name(target.parent, target.name, source.inode, source.kind)
@@ -221,10 +232,18 @@ class NameChanges:
         if not rights & ATTRIBUTES:
             columns.pop("mode", None)
         self._namespace.gate.history.changing(inode)
-        state.db.execute(f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?",
-                         (*columns.values(), inode))
-        self._audit.record("setstat", user=principal.user, path=text, target=label, member=principal.member,
-                           address=principal.address, session=principal.session)
+        state.db.execute(
+            f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?", (*columns.values(), inode)
+        )
+        self._audit.record(
+            "setstat",
+            user=principal.user,
+            path=text,
+            target=label,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+        )
         return {}
 
     # --- helpers -------------------------------------------------------------------------------------------------
@@ -242,8 +261,11 @@ class NameChanges:
             need(namespace.find(principal.user, target.path).rights, READ)
         except Refuse as refusal:
             if refusal.rejection.code == Code.PERMISSION:
-                raise Refuse(Code.PERMISSION, f"{text_of(source.name)} is another user's symbolic link, and would lead "
-                                              "to where you may not read; create a link of your own") from None
+                raise Refuse(
+                    Code.PERMISSION,
+                    f"{text_of(source.name)} is another user's symbolic link, and would lead "
+                    "to where you may not read; create a link of your own",
+                ) from None
 
     def _is_part_of_upload(self, principal: Principal, inode: int, rights: int, command: SetStat) -> bool:
         """Returns whether the write right is sufficient for this SetStat, in which case the mode is ignored.
@@ -253,13 +275,20 @@ class NameChanges:
         namespace = self._namespace
         if not rights & WRITE:
             return False
-        if namespace.maker(inode) == principal.uid and (command.attrs.mtime is not None or (
-                namespace.fresh.is_on and namespace.content(inode) is None)):
+        if namespace.maker(inode) == principal.uid and (
+            command.attrs.mtime is not None or (namespace.fresh.is_on and namespace.content(inode) is None)
+        ):
             return True
         return namespace.fresh.is_sender(principal.uid, inode, rights)
 
-    def _rename_partial(self, command: Rename, principal: Principal, source: tuple[int, bytes],
-                        target: tuple[int, bytes], is_target_published: bool) -> None:
+    def _rename_partial(
+        self,
+        command: Rename,
+        principal: Principal,
+        source: tuple[int, bytes],
+        target: tuple[int, bytes],
+        is_target_published: bool,
+    ) -> None:
         # Only the writing session can rename an unpublished file. Other sessions cannot, even those of the same user.
         uploads = self._uploads.own_at(principal.session, *source, 0)
         if not uploads:
@@ -280,9 +309,11 @@ class NameChanges:
             if target.kind == DIRECTORY:
                 raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(target.name)} is a directory")
             is_placeholder = kind == FILE and self._namespace.fresh.may_replace(
-                principal.uid, target.inode, target.rights)
-            self._namespace.unlink(target.parent, target.name, target.inode,
-                                   finisher=principal.uid if is_placeholder else 0)
+                principal.uid, target.inode, target.rights
+            )
+            self._namespace.unlink(
+                target.parent, target.name, target.inode, finisher=principal.uid if is_placeholder else 0
+            )
             return
         if target.kind != DIRECTORY:
             raise not_a_directory(target.name)
@@ -325,9 +356,10 @@ class NameChanges:
         where = self._namespace.where(command.file, 0, b"")
         if where is not None:
             return self._namespace.place(principal.user, *where)
-        row = self._state.db.execute("SELECT path FROM opens WHERE session = ? AND inode = ? "
-                                     "ORDER BY at DESC, id LIMIT 1",
-                                     (principal.session, command.file)).fetchone()
+        row = self._state.db.execute(
+            "SELECT path FROM opens WHERE session = ? AND inode = ? ORDER BY at DESC, id LIMIT 1",
+            (principal.session, command.file),
+        ).fetchone()
         if self._namespace.profiles.catalog.rows("SELECT count(*) FROM inodes WHERE id = ?", command.file) == [(0,)]:
             raise Refuse(Code.NOT_FOUND, "the file is gone with its folder")
         return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
@@ -338,24 +370,44 @@ class NameChanges:
         """
         row = self._state.db.execute(
             "SELECT 1 FROM opens WHERE session = ?1 AND inode = ?2 UNION ALL "
-            "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1", (principal.session, file)).fetchone()
+            "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1",
+            (principal.session, file),
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         return file
 
     def _record_both(self, kind: str, principal: Principal, source: Resolved, target: Resolved) -> None:
         """Audits an operation on two paths. Its record has no field for their locations in shared folders."""
-        if (source.rule.mount.folder
-            or target.rule.mount.folder) and self._namespace.profiles.catalog.level >= EXPECTED_FILES:
+        if (
+            source.rule.mount.folder or target.rule.mount.folder
+        ) and self._namespace.profiles.catalog.level >= EXPECTED_FILES:
             view = self._namespace.view(principal.user)
-            before, after = (view.label(end.path) or f"/{principal.user}{path_text(end.path)}"
-                             for end in (source, target))
-            self._audit.record(LOCATIONS, user=principal.user, path=before, target=after, member=principal.member,
-                               address=principal.address, session=principal.session)
+            before, after = (
+                view.label(end.path) or f"/{principal.user}{path_text(end.path)}" for end in (source, target)
+            )
+            self._audit.record(
+                LOCATIONS,
+                user=principal.user,
+                path=before,
+                target=after,
+                member=principal.member,
+                address=principal.address,
+                session=principal.session,
+            )
         self._record(kind, principal, source.path, target=path_text(target.path))
 
-    def _record(self, kind: str, principal: Principal, path: Path, *, target: str | None = None,
-                size: int | None = None) -> None:
+    def _record(
+        self, kind: str, principal: Principal, path: Path, *, target: str | None = None, size: int | None = None
+    ) -> None:
         target = target or self._namespace.view(principal.user).label(path)
-        self._audit.record(kind, user=principal.user, path=path_text(path), target=target, member=principal.member,
-                           address=principal.address, session=principal.session, size=size)
+        self._audit.record(
+            kind,
+            user=principal.user,
+            path=path_text(path),
+            target=target,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=size,
+        )

@@ -55,8 +55,10 @@ _ENTRY = "i.id, i.kind, i.mode, i.uid, i.gid, i.atime, i.mtime, i.size, i.nlink,
 _KINDS = {DIRECTORY: ("dir", S_IFDIR), FILE: ("file", S_IFREG), LINK: ("link", S_IFLNK)}
 ROW = ("name", "size", "uid", "gid", "mode", "atime", "mtime", "nlink")
 """The fields that a client receives for each entry of a directory listing."""
-ROW_COLUMNS = (f"d.name, i.size, :uid, :uid, i.mode | CASE i.kind WHEN {FILE} THEN {S_IFREG} WHEN {LINK} THEN "
-               f"{S_IFLNK} ELSE {S_IFDIR} END, i.atime, i.mtime, i.nlink")
+ROW_COLUMNS = (
+    f"d.name, i.size, :uid, :uid, i.mode | CASE i.kind WHEN {FILE} THEN {S_IFREG} WHEN {LINK} THEN "
+    f"{S_IFLNK} ELSE {S_IFDIR} END, i.atime, i.mtime, i.nlink"
+)
 
 Rows = list[tuple[Any, ...]]
 Entry = dict[str, Any]
@@ -115,8 +117,18 @@ def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
     """
     inode, kind, mode, _, _, atime, mtime, size, nlink, version = row[:10]
     word, type_bits = _KINDS[kind]
-    entry = {"id": inode, "kind": word, "size": size, "mode": mode | type_bits, "uid": uid, "gid": uid,
-             "atime": atime, "mtime": mtime, "nlink": nlink, "version": version}
+    entry = {
+        "id": inode,
+        "kind": word,
+        "size": size,
+        "mode": mode | type_bits,
+        "uid": uid,
+        "gid": uid,
+        "atime": atime,
+        "mtime": mtime,
+        "nlink": nlink,
+        "version": version,
+    }
     if kind == LINK:
         entry["target"] = row[10]
     return entry
@@ -125,8 +137,16 @@ def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
 class Namespace:
     """Path resolution and inode changes for the handlers, and read-only queries for the node."""
 
-    def __init__(self, state: State, profiles: Profiles, gate: RetentionGate, fresh: FreshUploads,
-                 directories: DirectoryLimits, symlinks: Symlinks, sent_names: SentNames) -> None:
+    def __init__(
+        self,
+        state: State,
+        profiles: Profiles,
+        gate: RetentionGate,
+        fresh: FreshUploads,
+        directories: DirectoryLimits,
+        symlinks: Symlinks,
+        sent_names: SentNames,
+    ) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories, self.symlinks, self.sent_names = directories, symlinks, sent_names
         self.visitors = VisitorPolicy()
@@ -149,60 +169,75 @@ class Namespace:
         exists but the last name does not. A blocked link has no "target", because clients such as sshfs would follow
         it themselves.
         """
+
         def ask() -> Look:
             resolved, entry = self._stat(user, path, follow)
             if entry is not None and resolved.kind == LINK and self._is_blocked(user, path):
                 del entry["target"]
             return {"path": list(resolved.path), "entry": entry}
+
         return self._answer(ask)
 
     def list(self, user: Viewer, path: Path, after: bytes | None = None, limit: int = 1000) -> Entries | Rejection:
         """Returns the published entries of a directory, each with its "name", in byte order after the name `after`."""
+
         def ask() -> Entries:
             rows, ruled = self._page(f"d.name, {_ENTRY}", view := self.view(user), path, after, limit)
             entries = [{**entry_of(row[1:], view.uid), "name": row[0]} for row in rows]
             return sorted(entries + ruled, key=lambda entry: entry["name"])[:limit]
+
         return self._answer(ask)
 
     def rows(self, user: str, path: Path, after: bytes | None, limit: int) -> Rows | Rejection:
         """Like `list`, but returns tuples of the fields in ROW. This is faster, because no Python runs per entry."""
+
         def ask() -> Rows:
             rows, ruled = self._page(ROW_COLUMNS, self.view(user), path, after, limit)
             return sorted(rows + [tuple(map(entry.get, ROW)) for entry in ruled])[:limit] if ruled else rows[:limit]
+
         return self._answer(ask)
 
     def ruled_entry(self, view: View, path: Path, directory_rights: int) -> Entry | None:
         """Returns the entry that a listing shows for a path that has its own rule or leads to one, or None."""
-        is_shown = path in view.open_ways or (view.rules[path].rights if path in view.rules
-                                              else directory_rights & LIST)
+        is_shown = path in view.open_ways or (
+            view.rules[path].rights if path in view.rules else directory_rights & LIST
+        )
         entry = self._stat(view, path, False)[1] if is_shown else None
         return entry if entry and entry["id"] else None
 
     def dots(self, user: str, path: Path) -> Entries | Rejection:
         """Returns the entries "." and ".." of a directory. In the root, both describe the root."""
+
         def ask() -> Entries:
             resolved = self.find(view := self.view(user), path)
-            return [{**self._entry(view, inode), "name": name}
-                    for name, inode in ((b".", resolved.inode), (b"..", resolved.parent))]
+            return [
+                {**self._entry(view, inode), "name": name}
+                for name, inode in ((b".", resolved.inode), (b"..", resolved.parent))
+            ]
+
         return self._answer(ask)
 
     def content(self, inode: int) -> tuple[int, Manifest, str] | None:
-        """Returns (version, manifest, digest) of a file's published content, or None if it is not a file with a name.
-        """
-        row = self._state.db.execute("SELECT version, size, depth, ids, digest FROM inodes WHERE id = ? AND kind = ? "
-                                     "AND nlink > 0", (inode, FILE)).fetchone()
+        """Returns (version, manifest, digest) of a file's published content, or None if it is not a file with a name."""
+        row = self._state.db.execute(
+            "SELECT version, size, depth, ids, digest FROM inodes WHERE id = ? AND kind = ? AND nlink > 0",
+            (inode, FILE),
+        ).fetchone()
         return None if row is None else (row[0], Manifest(*row[1:4]), row[4])
 
     def content_of_version(self, version: int) -> Manifest | None:
         """Returns the content that was published at a Raft index, or None if no file has it any more."""
-        row = self._state.db.execute("SELECT size, depth, ids FROM inodes WHERE version = ? AND version > 0",
-                                     (version,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT size, depth, ids FROM inodes WHERE version = ? AND version > 0", (version,)
+        ).fetchone()
         return None if row is None else Manifest(*row)
 
     def is_current(self, inode: int, version: int) -> bool:
         """Returns whether the file still has this version, regardless of whether it has a name."""
-        return self._state.db.execute(
-            "SELECT 1 FROM inodes WHERE id = ? AND version = ?", (inode, version)).fetchone() is not None
+        return (
+            self._state.db.execute("SELECT 1 FROM inodes WHERE id = ? AND version = ?", (inode, version)).fetchone()
+            is not None
+        )
 
     def all_chunk_totals(self) -> tuple[int, int]:
         """Returns the number and the total bytes of the published files in the cluster."""
@@ -233,7 +268,8 @@ class Namespace:
             return resolved, None
         partial = self._state.db.execute(
             "SELECT size, mode, touched_ms, version FROM partials WHERE uid=? AND parent=? AND name=?",
-            (uid, resolved.parent, resolved.name)).fetchone()
+            (uid, resolved.parent, resolved.name),
+        ).fetchone()
         if partial is None:
             return resolved, None
         size, mode, touched_ms, version = partial
@@ -251,13 +287,25 @@ class Namespace:
         if resolved.kind != DIRECTORY:
             raise not_found(path) if resolved.kind is None or entry is None else not_a_directory(resolved.name)
         ways = view.ways.get(resolved.path, ())
-        rows = [] if not resolved.rights & LIST else self._state.db.execute(
-            f"SELECT {columns} FROM dentries d JOIN inodes i ON i.id = d.inode "
-            "WHERE d.parent = :parent AND d.name > :after ORDER BY d.name LIMIT :limit",
-            {"uid": view.uid, "parent": resolved.inode, "after": after or b"",
-             "limit": max(0, min(limit, MAX_LIST_ENTRIES)) + len(ways)}).fetchall()
-        ruled = [{**entry, "name": name} for name in ways if name > (after or b"")
-                 and (entry := self.ruled_entry(view, (*resolved.path, name), resolved.rights))]
+        rows = (
+            []
+            if not resolved.rights & LIST
+            else self._state.db.execute(
+                f"SELECT {columns} FROM dentries d JOIN inodes i ON i.id = d.inode "
+                "WHERE d.parent = :parent AND d.name > :after ORDER BY d.name LIMIT :limit",
+                {
+                    "uid": view.uid,
+                    "parent": resolved.inode,
+                    "after": after or b"",
+                    "limit": max(0, min(limit, MAX_LIST_ENTRIES)) + len(ways),
+                },
+            ).fetchall()
+        )
+        ruled = [
+            {**entry, "name": name}
+            for name in ways
+            if name > (after or b"") and (entry := self.ruled_entry(view, (*resolved.path, name), resolved.rights))
+        ]
         return [row for row in rows if row[0] not in ways] if ways else rows, ruled
 
     def _entry(self, view: View, inode: int) -> Entry:
@@ -280,7 +328,8 @@ class Namespace:
         db, usage = self._state.db, "file_bytes + partial_bytes, files, partial_bytes"
         if tree == principal.uid:
             limit, used, files, partial = db.execute(
-                f"SELECT quota_bytes, {usage} FROM users WHERE uid = ?", (tree,)).fetchone()
+                f"SELECT quota_bytes, {usage} FROM users WHERE uid = ?", (tree,)
+            ).fetchone()
             profile = self.profiles.of(principal.user)
             terms = profile.own
             if (profile.view.hidden or for_draft) and (folder := profile.view.mounts[()].folder):
@@ -288,18 +337,20 @@ class Namespace:
                 limit, terms = limit or shared.get("quota_bytes", 0), terms if terms.get("max_files") else shared
         else:
             name, used, files, partial = db.execute(
-                f"SELECT name, {usage} FROM folders WHERE id = ?", (tree,)).fetchone()
+                f"SELECT name, {usage} FROM folders WHERE id = ?", (tree,)
+            ).fetchone()
             terms = self.profiles.catalog.terms(FOLDER, name)
             limit = terms.get("quota_bytes", 0)
         max_files, reserved = terms.get("max_files", 0), 0
         is_current = bool(limit or max_files) and self.profiles.catalog.level >= RELEASE_0_4
         if is_current and self._state.cache.may_have_rows["reservations"]:
             (reserved,) = db.execute("SELECT held FROM reserved_trees WHERE tree = ?", (tree,)).fetchone() or (0,)
-            reserved -= sum(held for upload in without for held, in db.execute(_HELD, (upload, tree)))
+            reserved -= sum(held for upload in without for (held,) in db.execute(_HELD, (upload, tree)))
         return Quota(limit, max_files, used, files, partial, reserved, is_current)
 
     def quota_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
         """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""
+
         def ask() -> tuple[Quota, bool]:
             principal = session_of(self._state, session)
             if principal.is_visitor:
@@ -307,8 +358,11 @@ class Namespace:
             resolved, entry = self._stat(principal.user, path, True)
             if entry is None:
                 raise not_found(path)
-            return (self.quota(principal, resolved.tree),
-                    bool(principal.read_only or not resolved.rights & ~(LIST | READ)))
+            return (
+                self.quota(principal, resolved.tree),
+                bool(principal.read_only or not resolved.rights & ~(LIST | READ)),
+            )
+
         return self._answer(ask)
 
     def maker(self, inode: int) -> int:
@@ -321,7 +375,8 @@ class Namespace:
         if key in cache.directories:
             return cache.directories[key]
         row: tuple[int, int] | None = self._state.db.execute(
-            "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", key).fetchone()
+            "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", key
+        ).fetchone()
         if row is not None and row[1] == DIRECTORY:
             cache.keep(cache.directories, key, row)
         return row
@@ -437,8 +492,12 @@ class Namespace:
         paths, rights = view.paths(directory, inside), 0
         for path in paths:
             rights |= view.rule(path).rights
-        return Place(path_text(paths[0] if paths else inside), view.label(paths[0]) if paths else None, rights,
-                     view.uid if directory == view.home else directory)
+        return Place(
+            path_text(paths[0] if paths else inside),
+            view.label(paths[0]) if paths else None,
+            rights,
+            view.uid if directory == view.home else directory,
+        )
 
     def _location(self, inode: int) -> tuple[int, bytes] | None:
         """Returns (parent, name) of a directory, or None if it is a root or does not exist."""
@@ -463,7 +522,9 @@ class Namespace:
         """
         row: tuple[int, bytes] | None = self._state.db.execute(
             "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent = ? AND name = ? DESC, parent, name "
-            "LIMIT 1", (inode, parent, name)).fetchone()
+            "LIMIT 1",
+            (inode, parent, name),
+        ).fetchone()
         return row
 
     # --- changes of single inodes, for handlers -------------------------------------------------------------------
@@ -471,8 +532,10 @@ class Namespace:
         """Creates an inode without content or name. Returns its ID, which is `inode` or else the current Raft index."""
         state = self._state
         now, inode = state.now_s, inode or state.index
-        state.db.execute("INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,0,x'','',0,1,?)",
-                         (inode, kind, mode & PERMISSION_BITS, tree, maker, now, now, now, len(target), target))
+        state.db.execute(
+            "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,0,x'','',0,1,?)",
+            (inode, kind, mode & PERMISSION_BITS, tree, maker, now, now, now, len(target), target),
+        )
         return inode
 
     def add_root(self, *, is_home: bool) -> int:
@@ -486,8 +549,11 @@ class Namespace:
         """Removes a tree with everything in it. Takes about 4 microseconds per name. Raises Protected."""
         self.gate.removing_tree(root)
         db, tree = self._state.db, self.tree_of(root)
-        inodes = db.execute("WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
-                            "ON d.parent = tree.id) SELECT id FROM tree", (root,)).fetchall()
+        inodes = db.execute(
+            "WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
+            "ON d.parent = tree.id) SELECT id FROM tree",
+            (root,),
+        ).fetchall()
         for table, column in (("inodes", "id"), ("dentries", "parent"), ("partials", "parent")):
             db.executemany(f"DELETE FROM {table} WHERE {column} = ?", inodes)
         self.directories.forget(tree)
@@ -514,8 +580,17 @@ class Namespace:
         (nlink,) = self._state.db.execute("SELECT nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
         return int(nlink)
 
-    def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0, restorable: bool = False,
-               protect_ms: int = 0, is_saved: bool = False) -> int:
+    def unlink(
+        self,
+        parent: int,
+        name: bytes,
+        inode: int,
+        *,
+        finisher: int = 0,
+        restorable: bool = False,
+        protect_ms: int = 0,
+        is_saved: bool = False,
+    ) -> int:
         """Removes a name of a file or link, and returns its size. After its last name is removed, a file remains only
         while it is open.
 
@@ -523,8 +598,9 @@ class Namespace:
         `is_saved`, see `RetentionGate.removed`; for `protect_ms`, see `RetentionGate.protect`.
         """
         db = self._state.db
-        kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
-                                             (inode,)).fetchone()
+        kind, size, nlink, tree = db.execute(
+            "SELECT kind, size, nlink, uid FROM inodes WHERE id = ?", (inode,)
+        ).fetchone()
         if finisher:
             self.gate.check(inode, finisher=finisher, discards=True)
         self.drop_name(parent, name, finisher)
@@ -550,7 +626,9 @@ class Namespace:
         """Deletes an inode if it has no name and no open read or upload refers to it."""
         self.releases += self._state.db.execute(
             "DELETE FROM inodes WHERE id = ?1 AND nlink = 0 AND NOT EXISTS (SELECT 1 FROM opens WHERE inode = ?1) "
-            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = +?1 AND file > 0)", (inode,)).rowcount
+            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = +?1 AND file > 0)",
+            (inode,),
+        ).rowcount
 
 
 def not_found(path: Path) -> Refuse:

@@ -29,7 +29,10 @@ class OpenJournals:
     def __init__(self, state: State, audit: AuditWriter, record: Callable[[str, DeferredOpen], None]) -> None:
         self._state, self._audit, self._record = state, audit, record
         self.handlers: Handlers = {
-            OpenJournalBegin: self.begin, OpenJournalReplay: self.replay, OpenJournalEnd: self.end}
+            OpenJournalBegin: self.begin,
+            OpenJournalReplay: self.replay,
+            OpenJournalEnd: self.end,
+        }
 
     def recorded(self, journal: str) -> int | None:
         """Returns the position up to which a journal is recorded, or None if it is not listed."""
@@ -38,9 +41,13 @@ class OpenJournals:
 
     def of_host(self, member: str) -> list[str]:
         """Returns the journals of a member, and of the former members with its name."""
-        return [journal for journal, in self._state.db.execute(
-            "SELECT id FROM open_journals WHERE name = (SELECT name FROM members WHERE id = ?) ORDER BY began",
-            (member,))]
+        return [
+            journal
+            for (journal,) in self._state.db.execute(
+                "SELECT id FROM open_journals WHERE name = (SELECT name FROM members WHERE id = ?) ORDER BY began",
+                (member,),
+            )
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def begin(self, command: OpenJournalBegin) -> dict[str, Any]:
@@ -50,13 +57,16 @@ class OpenJournals:
         if row is None:
             raise Refuse(Code.NOT_FOUND, f"{clipped(command.member, 64)} is not a member of this cluster")
         if db.execute("SELECT count(*) FROM open_journals").fetchone()[0] >= MAX_JOURNALS:
-            oldest = db.execute("SELECT id FROM open_journals WHERE member NOT IN (SELECT id FROM members) "
-                                "ORDER BY began LIMIT 1").fetchone()
+            oldest = db.execute(
+                "SELECT id FROM open_journals WHERE member NOT IN (SELECT id FROM members) ORDER BY began LIMIT 1"
+            ).fetchone()
             if oldest is None:
                 raise Refuse(Code.LIMIT, f"a cluster has at most {MAX_JOURNALS} open journals")
             self.end(OpenJournalEnd(oldest[0], "abandoned"))
-        db.execute("INSERT OR IGNORE INTO open_journals VALUES (?,?,?,?,0)",
-                   (command.journal, command.member, row[0], self._state.index))
+        db.execute(
+            "INSERT OR IGNORE INTO open_journals VALUES (?,?,?,?,0)",
+            (command.journal, command.member, row[0], self._state.index),
+        )
         return {}
 
     def replay(self, command: OpenJournalReplay) -> dict[str, Any]:
@@ -77,17 +87,21 @@ class OpenJournals:
         if (row := self._row(command.journal)) is not None:
             self._state.db.execute("DELETE FROM open_journals WHERE id = ?", (command.journal,))
             if command.problem:
-                self._audit.admin(f"open journal of {row[1]} {clipped(command.problem, 64)}: its last downloads may "
-                                  "not be recorded", member=row[0])
+                self._audit.admin(
+                    f"open journal of {row[1]} {clipped(command.problem, 64)}: its last downloads may not be recorded",
+                    member=row[0],
+                )
         return {}
 
     def advance(self, positions: Iterable[tuple[str, int]]) -> None:
         """Notes that each of these journals is recorded up to a position."""
         for journal, position in positions:
-            self._state.db.execute("UPDATE open_journals SET recorded = max(recorded, ?) WHERE id = ?",
-                                   (position, journal))
+            self._state.db.execute(
+                "UPDATE open_journals SET recorded = max(recorded, ?) WHERE id = ?", (position, journal)
+            )
 
     def _row(self, journal: str) -> tuple[str, str, int] | None:
         row: tuple[str, str, int] | None = self._state.db.execute(
-            "SELECT member, name, recorded FROM open_journals WHERE id = ?", (journal,)).fetchone()
+            "SELECT member, name, recorded FROM open_journals WHERE id = ?", (journal,)
+        ).fetchone()
         return row

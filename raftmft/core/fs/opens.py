@@ -50,11 +50,19 @@ SWEEP_AT_ONCE = 256
 UNKNOWN, IN_ARCHIVE = "finish unknown", "sent in a zip archive"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
 INSERT_OPEN = f"INSERT INTO opens ({_COLUMNS}, left_ms) VALUES (?,?,?,?,?,?,?,?,?,?,0)"
-_OPEN_AND_FILE = (f"SELECT {_COLUMNS}, (SELECT i.version = o.version AND i.nlink > 0 FROM inodes i "
-                  "WHERE i.id = o.inode) FROM opens o WHERE session = ? AND id = ?")
+_OPEN_AND_FILE = (
+    f"SELECT {_COLUMNS}, (SELECT i.version = o.version AND i.nlink > 0 FROM inodes i "
+    "WHERE i.id = o.inode) FROM opens o WHERE session = ? AND id = ?"
+)
 """An open, and whether its file still has that version and a name."""
-_OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
-             downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN, downloads.ARCHIVED: IN_ARCHIVE}
+_OUTCOMES = {
+    downloads.CLOSED: "incomplete",
+    downloads.LOST: "connection lost",
+    downloads.STALLED: "connection lost",
+    downloads.CHECKSUM: "checksum",
+    downloads.UNKNOWN: UNKNOWN,
+    downloads.ARCHIVED: IN_ARCHIVE,
+}
 """The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
 _OPENED_AT = ", opened at "
 _Row = tuple[Any, ...]
@@ -74,8 +82,13 @@ class Opens:
         self.downloads = downloads.Downloads(state)
         self.journals = OpenJournals(state, audit, self._record_replayed)
         self.handlers: Handlers = {
-            OpenRead: self.open, ReadEnd: self.read_end, RecordOpens: self.record, ReadReport: self.report,
-            RecordReads: self.record_reads, **self.journals.handlers}
+            OpenRead: self.open,
+            ReadEnd: self.read_end,
+            RecordOpens: self.record,
+            ReadReport: self.report,
+            RecordReads: self.record_reads,
+            **self.journals.handlers,
+        }
 
     def count(self) -> int:
         """Returns the number of recorded opens whose end has not been recorded."""
@@ -112,9 +125,19 @@ class Opens:
 
     def deferred(self, value: dict[str, Any], who: Principal, path: str, at: int, now_ms: int) -> DeferredOpen:
         """Returns the record for what `look` has just found in the state at the Raft index `at`."""
-        return (who.session, who.user, who.address, value["file"], value["version"], path, value["size"],
-                value["digest"], at, self._label(who.user, path) or "",
-                now_ms if self._options.opens_are_journaled else 0)
+        return (
+            who.session,
+            who.user,
+            who.address,
+            value["file"],
+            value["version"],
+            path,
+            value["size"],
+            value["digest"],
+            at,
+            self._label(who.user, path) or "",
+            now_ms if self._options.opens_are_journaled else 0,
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, command: OpenRead) -> dict[str, Any]:
@@ -138,8 +161,18 @@ class Opens:
         """Writes the audit record of an open by the current entry, and returns the values for INSERT_OPEN."""
         session, member, address, _, user = principal[:5]
         index, digest = self._state.index, value["digest"]
-        self._audit.record("open", user=user, path=path, member=member, address=address, session=session,
-                           size=value["size"], digest=digest, target=self._label(user, path), outcome=outcome)
+        self._audit.record(
+            "open",
+            user=user,
+            path=path,
+            member=member,
+            address=address,
+            session=session,
+            size=value["size"],
+            digest=digest,
+            target=self._label(user, path),
+            outcome=outcome,
+        )
         return index, session, member, user, address, value["file"], path, digest, value["version"], index
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
@@ -163,7 +196,8 @@ class Opens:
             raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
         for session, number, size, is_ok in command.ends:
             row = self._state.db.execute(
-                f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)).fetchone()
+                f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)
+            ).fetchone()
             if row is not None:
                 self._end(row, size=max(0, size), outcome="ok" if is_ok else "failed")
         return {}
@@ -176,8 +210,7 @@ class Opens:
     # --- for other handlers --------------------------------------------------------------------------------------
     def leave(self, session: int) -> None:
         """Marks the opens of a session that has ended. Its member is alive and will still report how they ended."""
-        self._state.db.execute("UPDATE opens SET left_ms = ? WHERE session = ?",
-                               (max(1, self._state.now_ms), session))
+        self._state.db.execute("UPDATE opens SET left_ms = ? WHERE session = ?", (max(1, self._state.now_ms), session))
 
     def member_begins(self, member: str) -> None:
         """Sets the watermark of a member that begins a boot epoch, if it may answer opens before they are recorded."""
@@ -190,7 +223,8 @@ class Opens:
         """
         self._state.db.execute("UPDATE members SET reads_from = 0 WHERE id = ?", (member,))
         rows = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id DESC", (member,)).fetchall()
+            f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id DESC", (member,)
+        ).fetchall()
         for row in rows[:MAX_UNKNOWN_ENDS]:
             self._end_unknown(row)
         more = rows[MAX_UNKNOWN_ENDS:]
@@ -202,8 +236,8 @@ class Opens:
     def end_some(self, member: str, count: int) -> bool:
         """Ends `count` opens as `member_gone` does, if the member has more than that. Returns whether it has."""
         rows = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id LIMIT ?",
-            (member, count + 1)).fetchall()
+            f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id LIMIT ?", (member, count + 1)
+        ).fetchall()
         if len(rows) <= count:
             return False
         for row in rows[:count]:
@@ -216,7 +250,8 @@ class Opens:
         """
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM opens WHERE left_ms > 0 AND left_ms <= ? ORDER BY left_ms, session, id LIMIT ?",
-            (self._state.now_ms - REPORT_LIMIT_MS, SWEEP_AT_ONCE)).fetchall()
+            (self._state.now_ms - REPORT_LIMIT_MS, SWEEP_AT_ONCE),
+        ).fetchall()
         for row in rows:
             self._end_unknown(row)
         return len(rows) == SWEEP_AT_ONCE
@@ -241,23 +276,39 @@ class Opens:
             recorded = number
             rows.append(self._record_open(member, -number, opened))
         is_over = not self._options.opens_are_deferred and reads_from >= self._options.opens_since
-        state.db.execute("UPDATE members SET opens_recorded = ?, reads_from = ? WHERE id = ?",
-                         (recorded, 0 if is_over else max(watermark, reads_from), member))
+        state.db.execute(
+            "UPDATE members SET opens_recorded = ?, reads_from = ? WHERE id = ?",
+            (recorded, 0 if is_over else max(watermark, reads_from), member),
+        )
         return rows
 
     def _record_open(self, member: str, number: int, opened: DeferredOpen) -> _Row:
         session, user, address, inode, version, path, size, digest, at, label, time_ms = opened
         when = _OPENED_AT + iso(time_ms) if time_ms > 0 else ""
-        self._audit.record("open", user=user, path=path, member=member, address=address, session=session, size=size,
-                           digest=digest, outcome=f"ok, as of index {at}{when}", target=label or None)
+        self._audit.record(
+            "open",
+            user=user,
+            path=path,
+            member=member,
+            address=address,
+            session=session,
+            size=size,
+            digest=digest,
+            outcome=f"ok, as of index {at}{when}",
+            target=label or None,
+        )
         return number, session, member, user, address, inode, path, digest, version, at
 
     def _record_replayed(self, member: str, opened: DeferredOpen) -> None:
         """Records an open whose process has died. It counts as an interrupted download only if it can be resumed."""
         _, user, _, inode, version, _, _, digest, _, _, time_ms = opened
         row, content = self._record_open(member, 0, opened), self._namespace.content(inode)
-        if (content is not None and (content[0], content[2]) == (version, digest)
-                and self._namespace.profiles.get(user) and time_ms > self._state.now_ms - downloads.KEEP_MS):
+        if (
+            content is not None
+            and (content[0], content[2]) == (version, digest)
+            and self._namespace.profiles.get(user)
+            and time_ms > self._state.now_ms - downloads.KEEP_MS
+        ):
             self._judge(row, None, 0, downloads.UNKNOWN, ())
         else:
             self._record_end(row, None, UNKNOWN)
@@ -267,7 +318,8 @@ class Opens:
             self._state.db.execute(
                 f"INSERT INTO opens ({_COLUMNS}, left_ms) VALUES (?1,?2,?3,?4,?5,?6,?7,?8,?9,?10, "
                 "?11 * (NOT EXISTS (SELECT 1 FROM sessions WHERE id = ?2 AND member = ?3)))",
-                (*row, max(1, self._state.now_ms)))
+                (*row, max(1, self._state.now_ms)),
+            )
 
     def _report(self, ends: Sequence[EndedRead], unstored: dict[tuple[int, int], _Row]) -> None:
         """Records ends of reads. `unstored` has those of their opens that are not in the table, by session and ID."""
@@ -303,11 +355,20 @@ class Opens:
         """Returns the file's current version in the format of OpenRead's value, without the ID of the open."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
-            "FROM inodes WHERE id = ?", (file,)).fetchone()
+            "FROM inodes WHERE id = ?",
+            (file,),
+        ).fetchone()
         depth, ids, digest = row[10:]
         attrs = entry_of(row, principal.uid)
-        return {"file": file, "version": attrs["version"], "size": attrs["size"], "depth": depth, "ids": ids,
-                "digest": digest, "attrs": attrs}
+        return {
+            "file": file,
+            "version": attrs["version"],
+            "size": attrs["size"],
+            "depth": depth,
+            "ids": ids,
+            "digest": digest,
+            "attrs": attrs,
+        }
 
     def _label(self, user: str, path: str) -> str | None:
         profile = self._namespace.profiles.get(user)
@@ -326,8 +387,16 @@ class Opens:
         else:
             self._end(row, size=None, outcome=UNKNOWN)
 
-    def _judge(self, row: _Row, sent: int | None, size: int, ending: str, ranges: tuple[Range, ...], *,
-               is_unchanged: bool = False) -> None:
+    def _judge(
+        self,
+        row: _Row,
+        sent: int | None,
+        size: int,
+        ending: str,
+        ranges: tuple[Range, ...],
+        *,
+        is_unchanged: bool = False,
+    ) -> None:
         """Records the outcome of an open that is not in the table. An interrupted read that is reported after its
         resume gets two records: one for its own end, and one for the completed download. `is_unchanged` means that
         the file is known to have a name and the version that was read.
@@ -337,15 +406,29 @@ class Opens:
         if not is_complete or ending != downloads.CLOSED:
             self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
         if is_complete:
-            self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
-                             Subject(inode if is_unchanged or self._namespace.is_current(inode, version) else 0))
+            self._record_end(
+                row,
+                sent if ending == downloads.CLOSED else None,
+                "ok",
+                Subject(inode if is_unchanged or self._namespace.is_current(inode, version) else 0),
+            )
             content = self._namespace.content_of_version(version) if ending == downloads.UNKNOWN else None
             self.downloads.on_complete(session, member, path, content.size if content else size)
 
     def _record_end(self, row: _Row, size: int | None, outcome: str, subject: Subject | None = None) -> None:
         _, session, member, user, address, _, path, digest, _, _ = row
-        self._audit.record("read_end", user=user, path=path, member=member, address=address, session=session,
-                           size=size, digest=digest, outcome=outcome, subject=subject)
+        self._audit.record(
+            "read_end",
+            user=user,
+            path=path,
+            member=member,
+            address=address,
+            session=session,
+            size=size,
+            digest=digest,
+            outcome=outcome,
+            subject=subject,
+        )
 
     def _forget(self, number: int, session: int, inode: int, *, is_unchanged: bool = False) -> None:
         self._state.db.execute("DELETE FROM opens WHERE session = ? AND id = ?", (session, number))

@@ -9,7 +9,13 @@ from __future__ import annotations
 from typing import NamedTuple
 
 RIGHTS, ALLOWED_NAMES, EXCLUDED_NAMES, SIZE, QUOTA, INSPECTION = POLICIES = (
-    "Rights", "Allowed names", "Excluded names", "Size", "Quota", "Inspection")
+    "Rights",
+    "Allowed names",
+    "Excluded names",
+    "Size",
+    "Quota",
+    "Inspection",
+)
 OF_SENDER = (RIGHTS, ALLOWED_NAMES, EXCLUDED_NAMES, SIZE)
 
 

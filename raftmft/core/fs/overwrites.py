@@ -63,18 +63,23 @@ class Overwrites:
         if self._settings.level < RELEASE_0_4:
             query = "SELECT 0, 1, x'', :now FROM overwrites WHERE file = :file AND uid = :uid"
         else:
-            query = ("SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint, "
-                     "since_ms FROM overwrites WHERE file = :file AND uid = :uid AND (hides_size OR since_ms > "
-                     f":now - {GUARD_MS}) AND (name IS NULL OR (parent = :parent AND name = :name))")
+            query = (
+                "SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint, "
+                "since_ms FROM overwrites WHERE file = :file AND uid = :uid AND (hides_size OR since_ms > "
+                f":now - {GUARD_MS}) AND (name IS NULL OR (parent = :parent AND name = :name))"
+            )
         row = self._state.db.execute(
-            query, {"file": file, "uid": uid, "parent": parent, "name": name, "now": now_ms}).fetchone()
+            query, {"file": file, "uid": uid, "parent": parent, "name": name, "now": now_ms}
+        ).fetchone()
         return None if row is None else Overwrite(row[0], bool(row[1]), row[2], row[3])
 
     def files_in(self, uid: int, parent: int, limit: int) -> list[tuple[int, bytes]]:
         """Returns (file, name) for the names in a directory whose sizes may be hidden from a client of the user."""
         return self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
             "SELECT o.file, d.name FROM overwrites o CROSS JOIN dentries d ON d.inode = o.file "
-            "WHERE o.uid = ? AND +d.parent = ? LIMIT ?", (uid, parent, limit)).fetchall()
+            "WHERE o.uid = ? AND +d.parent = ? LIMIT ?",
+            (uid, parent, limit),
+        ).fetchall()
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def begun(self, session: int, file: int, parent: int, name: bytes) -> None:
@@ -87,7 +92,8 @@ class Overwrites:
                 "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, d.parent, d.name, s.id, 1, x'', ? "
                 "FROM dentries d JOIN inodes i ON i.id = d.inode JOIN sessions s ON s.id = ? "
                 "WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND s.protocol != ? AND ? IN (0, i.id)",
-                (self._state.stamp_ms, session, parent, name, PULL, file))
+                (self._state.stamp_ms, session, parent, name, PULL, file),
+            )
 
     def ended(self, uid: int, session: int, parent: int, name: bytes, *, is_refused: bool, truncates: bool) -> None:
         """Records that an upload has ended unpublished.
@@ -105,14 +111,16 @@ class Overwrites:
                 "WHERE uid = ? AND parent = ? AND name = ? AND session = ? AND (? OR (fingerprint != x'' AND NOT "
                 "EXISTS (SELECT 1 FROM uploads u WHERE u.session = overwrites.session AND +u.file = overwrites.file "
                 "AND +u.parent = overwrites.parent AND u.name = overwrites.name AND u.truncate)))",
-                (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session, truncates))
+                (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session, truncates),
+            )
 
     def rolled_back(self, uid: int, session: int, upload: int, file: int, parent: int, name: bytes) -> None:
         """Records that a file has its old content again, after the user's upload in blocks has failed."""
         self._state.db.execute(
             "INSERT INTO overwrites SELECT i.id, u.uid, ?, ?, 0, 1, x'', ? FROM inodes i, users u WHERE i.id = ? AND "
             "i.size > 0 AND u.uid = ? ON CONFLICT (file, uid) DO UPDATE SET hides_size = 1",
-            (parent, name, self._state.stamp_ms, file, uid))
+            (parent, name, self._state.stamp_ms, file, uid),
+        )
 
     def overtaken(self, uid: int, parent: int, name: bytes, base: int) -> None:
         """Guards what another session has put at the name of an upload that is now interrupted.
@@ -123,21 +131,26 @@ class Overwrites:
             self._state.db.execute(
                 "INSERT OR IGNORE INTO overwrites SELECT i.id, ?, d.parent, d.name, 0, 0, x'', ? FROM dentries d JOIN "
                 "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version != +?",
-                (uid, self._state.stamp_ms, parent, name, base))
+                (uid, self._state.stamp_ms, parent, name, base),
+            )
 
     def published(self, uid: int, session: int, file: int, parent: int, name: bytes, *, is_replaced: bool) -> None:
         """Deletes the row of an overwrite that has finished, or that the user has repeated."""
         if self._has_rows():
             self._state.db.execute(
                 "DELETE FROM overwrites WHERE file = ? AND uid = ? AND (session = ? OR (? AND NOT EXISTS "
-                "(SELECT 1 FROM sessions WHERE id = session)))", (file, uid, session, is_replaced))
+                "(SELECT 1 FROM sessions WHERE id = session)))",
+                (file, uid, session, is_replaced),
+            )
 
     def displace_partials(self, uid: int, file: int, parent: int, name: bytes) -> None:
         """Guards the user's new file against the other users who had a partial upload to its name."""
         if self._settings.level == RELEASE_0_4 and self._state.cache.may_have_rows["partials"]:
             self._state.db.execute(
                 "INSERT INTO overwrites SELECT ?, uid, parent, name, 0, 0, x'', ? FROM partials "
-                "WHERE parent = ? AND name = ? AND uid != ?", (file, self._state.stamp_ms, parent, name, uid))
+                "WHERE parent = ? AND name = ? AND uid != ?",
+                (file, self._state.stamp_ms, parent, name, uid),
+            )
 
     def note(self, command: NoteOverwrite) -> dict[str, Any]:
         """Applies NoteOverwrite."""
@@ -145,8 +158,18 @@ class Overwrites:
         self._state.db.execute(
             "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, ?, ?, s.id, ?, ?, ? FROM inodes i, sessions s "
             "WHERE i.id = ? AND i.version = +? AND i.size > 0 AND s.id = ? AND s.protocol != ?",
-            (command.parent, command.name, command.hides_size, command.fingerprint, self._state.stamp_ms,
-             command.file, command.version, command.session, PULL))
+            (
+                command.parent,
+                command.name,
+                command.hides_size,
+                command.fingerprint,
+                self._state.stamp_ms,
+                command.file,
+                command.version,
+                command.session,
+                PULL,
+            ),
+        )
         return {}
 
     def _has_rows(self) -> bool:

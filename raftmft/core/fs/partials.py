@@ -49,14 +49,19 @@ class Partials:
             return None
         row = self._state.db.execute(
             "SELECT upload, begun, size, depth, ids, mode FROM partials WHERE uid=? AND parent=? AND name=?",
-            (uid, parent, name)).fetchone()
+            (uid, parent, name),
+        ).fetchone()
         return None if row is None else Partial._make(row)
 
     def is_short(self, uid: int, parent: int, name: bytes) -> bool:
         """Returns whether a partial upload lacks the last byte that arrived. That is assumed below feature level 13."""
-        return not self._knows_short or self._state.db.execute(
-            "SELECT 1 FROM partials WHERE uid=? AND parent=? AND name=? AND is_short",
-            (uid, parent, name)).fetchone() is not None
+        return (
+            not self._knows_short
+            or self._state.db.execute(
+                "SELECT 1 FROM partials WHERE uid=? AND parent=? AND name=? AND is_short", (uid, parent, name)
+            ).fetchone()
+            is not None
+        )
 
     def listed(self, uid: int, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int, int, int]]:
         """Returns (name, size, mode, mtime) of the user's first partial uploads in a directory, after a name. The size
@@ -65,14 +70,17 @@ class Partials:
         size = "size - (NOT is_short)" if self._knows_short else "size"
         return self._state.db.execute(
             f"SELECT name, {size}, mode, touched_ms / 1000 FROM partials WHERE uid = ? AND parent = ? AND name > ? "
-            "ORDER BY name LIMIT ?", (uid, parent, after, limit)).fetchall()
+            "ORDER BY name LIMIT ?",
+            (uid, parent, after, limit),
+        ).fetchall()
 
     @property
     def _knows_short(self) -> bool:
         return self._namespace.profiles.catalog.level >= RELEASE_0_4
 
-    def put(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int,
-            before: Partial | None) -> None:
+    def put(
+        self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int, before: Partial | None
+    ) -> None:
         """Stores a non-empty `manifest` as the name's partial upload, owned by `upload`. `before` is the result of
         `get` for that name.
         """
@@ -87,7 +95,8 @@ class Partials:
             state.db.execute(
                 "UPDATE partials SET is_short = EXISTS (SELECT 1 FROM uploads u JOIN sessions s ON s.id = u.session "
                 "WHERE u.id = ? AND protocol = ?) WHERE uid=? AND parent=? AND name=?",
-                (upload, FTPS, uid, parent, name))
+                (upload, FTPS, uid, parent, name),
+            )
         charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))
 
     def _update(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest) -> None:
@@ -95,23 +104,40 @@ class Partials:
         state = self._state
         state.db.execute(
             "UPDATE partials SET size=?, depth=?, ids=?, version=?, touched_ms=? WHERE uid=? AND parent=? AND name=?",
-            (manifest.size, manifest.depth, manifest.ids, state.index, state.now_ms, uid, parent, name))
-        state.db.execute("UPDATE reservations SET saved = ?1, size = max(size, ?1), allowed = max(allowed, ?1) "
-                         "WHERE upload = ?2", (manifest.size, upload))
+            (manifest.size, manifest.depth, manifest.ids, state.index, state.now_ms, uid, parent, name),
+        )
+        state.db.execute(
+            "UPDATE reservations SET saved = ?1, size = max(size, ?1), allowed = max(allowed, ?1) WHERE upload = ?2",
+            (manifest.size, upload),
+        )
 
     def _replace(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int) -> None:
         state = self._state
         state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
-        state.db.execute("INSERT INTO partials (uid, parent, name, upload, begun, size, depth, ids, mode, version, "
-                         "touched_ms) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-                         (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
-                          state.index, state.now_ms))
+        state.db.execute(
+            "INSERT INTO partials (uid, parent, name, upload, begun, size, depth, ids, mode, version, "
+            "touched_ms) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+            (
+                uid,
+                parent,
+                name,
+                upload,
+                upload,
+                manifest.size,
+                manifest.depth,
+                manifest.ids,
+                mode,
+                state.index,
+                state.now_ms,
+            ),
+        )
 
     def take_over(self, uid: int, parent: int, name: bytes, upload: int) -> None:
         """Transfers a partial upload to the upload that resumes it."""
         self._state.db.execute(
             "UPDATE partials SET upload=?, begun=?, touched_ms=? WHERE uid=? AND parent=? AND name=?",
-            (upload, upload, self._state.now_ms, uid, parent, name))
+            (upload, upload, self._state.now_ms, uid, parent, name),
+        )
 
     def drop(self, uid: int, parent: int, name: bytes) -> Partial | None:
         """Deletes a partial upload and frees its quota. Returns it, or None if there was none."""
@@ -127,16 +153,18 @@ class Partials:
         if not self._state.cache.may_have_rows["partials"]:
             return
         for uid, parent, name in self._state.db.execute(
-                f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}",
-                where).fetchall():
+            f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}", where
+        ).fetchall():
             if (dropped := self.drop(uid, parent, name)) and "name" in where:
                 self.on_displaced(uid, parent, name, dropped.begun)
 
     def move(self, uid: int, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
         """Renames a partial upload, replacing any that the user has at the new name."""
         self.drop(uid, new_parent, new_name)
-        self._state.db.execute("UPDATE partials SET parent=?, name=? WHERE uid=? AND parent=? AND name=?",
-                               (new_parent, new_name, uid, parent, name))
+        self._state.db.execute(
+            "UPDATE partials SET parent=?, name=? WHERE uid=? AND parent=? AND name=?",
+            (new_parent, new_name, uid, parent, name),
+        )
 
     def release(self, upload: int) -> int | None:
         """Detaches the partial upload from an upload that has ended, and starts its expiry period. Returns its size, or
@@ -145,8 +173,9 @@ class Partials:
         row = self._state.db.execute("SELECT size FROM partials WHERE upload=+? AND upload>0", (upload,)).fetchone()
         if row is None:
             return None
-        self._state.db.execute("UPDATE partials SET upload=0, touched_ms=? WHERE upload=+? AND upload>0",
-                               (self._state.now_ms, upload))
+        self._state.db.execute(
+            "UPDATE partials SET upload=0, touched_ms=? WHERE upload=+? AND upload>0", (self._state.now_ms, upload)
+        )
         return int(row[0])
 
     def expire(self) -> bool:
@@ -154,9 +183,11 @@ class Partials:
         rows = self._state.db.execute(
             "SELECT p.uid, p.parent, p.name, p.size, u.name FROM partials p JOIN users u ON u.uid = p.uid "
             "WHERE p.upload = 0 AND p.touched_ms <= ? ORDER BY p.touched_ms, p.uid, p.parent, p.name LIMIT ?",
-            (self._state.now_ms - EXPIRE_AFTER_MS, EXPIRE_AT_ONCE)).fetchall()
+            (self._state.now_ms - EXPIRE_AFTER_MS, EXPIRE_AT_ONCE),
+        ).fetchall()
         for uid, parent, name, size, user in rows:
             self.drop(uid, parent, name)
-            self._audit.record("partial", user=user, path=self._namespace.place(user, parent, name).text,
-                               size=size, outcome="expired")
+            self._audit.record(
+                "partial", user=user, path=self._namespace.place(user, parent, name).text, size=size, outcome="expired"
+            )
         return len(rows) == EXPIRE_AT_ONCE

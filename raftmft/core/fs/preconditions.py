@@ -58,8 +58,10 @@ class Preconditions:
 
     def _apply(self, command: Command, condition: Precondition, resolved: Resolved | None) -> dict[str, Any]:
         """Applies a command, and has it rolled back if the condition did not hold before."""
-        row = resolved and self._state.db.execute(
-            "SELECT version, mtime FROM inodes WHERE id = ?", (resolved.inode,)).fetchone()
+        row = (
+            resolved
+            and self._state.db.execute("SELECT version, mtime FROM inodes WHERE id = ?", (resolved.inode,)).fetchone()
+        )
         value = self._dispatch[type(command)](command)
         if "refused" not in value:  # the verdict of an inspection must stay in the audit log
             check(condition, {"version": row[0], "mtime": row[1]} if row else None)

@@ -27,8 +27,12 @@ def check_target(namespace: Namespace, who: Principal, target: Resolved, *, is_o
             raise Refuse(Code.PERMISSION, "nothing can be moved or linked into a sending; upload or copy the file")
         if target.rights != DRAFT_RIGHTS and not who.is_visitor:
             raise Refuse(Code.PERMISSION, "only a draft that has not been sent can be changed; create a new draft")
-    elif (target.name == STORAGE_NAME and target.kind is None and target.rule.mount.folder
-          and namespace.profiles.catalog.level >= RELEASE_0_5):
+    elif (
+        target.name == STORAGE_NAME
+        and target.kind is None
+        and target.rule.mount.folder
+        and namespace.profiles.catalog.level >= RELEASE_0_5
+    ):
         # Another user may have this directory at "/". Their storage would hide the entry, or could not be created.
         raise Refuse(Code.PERMISSION, f"the name {text_of(STORAGE_NAME)} is reserved; choose another name")
 

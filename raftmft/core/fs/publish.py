@@ -33,20 +33,33 @@ def check_file(command: Publish | PutFile, principal: Principal) -> None:
         raise Refuse(Code.INVALID, "the size asked for is not the content's")
 
 
-def version_of(command: Publish | PutFile, principal: Principal, source: Source, place: Place,
-               target: Upload | UploadTarget) -> Version:
+def version_of(
+    command: Publish | PutFile, principal: Principal, source: Source, place: Place, target: Upload | UploadTarget
+) -> Version:
     """Returns an upload as the version of a new file. Inspection wraps the handlers that publish one."""
     attrs = command.attrs
     mode = (target.mode if attrs.mode is None else attrs.mode) & PERMISSION_BITS
-    return Version(source, place.tree, target.name, command.manifest, command.digest, principal.uid, mode, attrs.atime,
-                   attrs.mtime, rights=place.rights, is_inspected=True)
+    return Version(
+        source,
+        place.tree,
+        target.name,
+        command.manifest,
+        command.digest,
+        principal.uid,
+        mode,
+        attrs.atime,
+        attrs.mtime,
+        rights=place.rights,
+        is_inspected=True,
+    )
 
 
 class Publisher:
     """Applies Publish. After a rejection the upload is still live, so that its node can retry or end it."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
+    ) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit, self._admission = uploads, audit, Admission(state, namespace)
         self.handlers: Handlers = {Publish: self.publish}
@@ -58,10 +71,10 @@ class Publisher:
         self.check(command, principal)
         return self.finish(command, principal, upload)
 
-    def write(self, command: Publish, principal: Principal, upload: Upload,
-              origin: Origin = UPLOAD) -> tuple[int, int, Place]:
-        """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises Refuse.
-        """
+    def write(
+        self, command: Publish, principal: Principal, upload: Upload, origin: Origin = UPLOAD
+    ) -> tuple[int, int, Place]:
+        """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises Refuse."""
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
         if upload.file:
@@ -81,12 +94,20 @@ class Publisher:
             file = self._write_new(version, principal, upload, place)
         else:
             self._write_over(command, version, principal, upload, file, name, place)
-        fresh.blocks.published(principal, upload.opening, (parent, name), file, command.manifest.size,
-                               is_fresh=fresh.published(principal, file, name, place.rights), undo=undo)
+        fresh.blocks.published(
+            principal,
+            upload.opening,
+            (parent, name),
+            file,
+            command.manifest.size,
+            is_fresh=fresh.published(principal, file, name, place.rights),
+            undo=undo,
+        )
         return file, self._state.now_s if version.mtime is None else version.mtime, place
 
-    def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0,
-               origin: Origin = UPLOAD) -> dict[str, Any]:
+    def finish(
+        self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0, origin: Origin = UPLOAD
+    ) -> dict[str, Any]:
         """Publishes and audits an upload that has passed `check`.
 
         For a file that was pending inspection, `closed_at` is the Raft index of its CLOSE.
@@ -94,9 +115,17 @@ class Publisher:
         file, mtime, place = self.write(command, principal, upload, origin)
         self._uploads.forget(upload.id)
         self._audit.record(
-            "publish", user=principal.user, path=place.text, target=place.label,
-            member=principal.member, address=principal.address, session=principal.session, size=command.manifest.size,
-            digest=command.digest, subject=Subject(file, closed_at))
+            "publish",
+            user=principal.user,
+            path=place.text,
+            target=place.label,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=command.manifest.size,
+            digest=command.digest,
+            subject=Subject(file, closed_at),
+        )
         value = {"file": file, "version": self._state.index, "mtime": mtime}
         if command.goes_on:
             self._uploads.go_on(upload, file, self._state.index)
@@ -140,8 +169,9 @@ class Publisher:
             self._uploads.old_overwrites.displace_partials(principal.uid, file, upload.parent, upload.name)
             self._partials.drop_all(parent=upload.parent, name=upload.name)
         if self._state.cache.may_have_rows["attempts"]:
-            self._uploads.overwrites.published(principal.uid, principal.session, 0, upload.parent, upload.name,
-                                               is_replaced=True)
+            self._uploads.overwrites.published(
+                principal.uid, principal.session, 0, upload.parent, upload.name, is_replaced=True
+            )
         self._namespace.add_name(upload.parent, upload.name, file, FILE)
         self._namespace.changed(upload.parent)
         return file
@@ -150,11 +180,20 @@ class Publisher:
         """Without rights, the tree may not exist any more, and the admission fails before it needs the quota."""
         return self._namespace.quota(principal, place.tree, [upload.id]) if place.rights else NO_QUOTA
 
-    def _write_over(self, command: Publish, version: Version, principal: Principal, upload: Upload, file: int,
-                    name: bytes, place: Place) -> None:
+    def _write_over(
+        self,
+        command: Publish,
+        version: Version,
+        principal: Principal,
+        upload: Upload,
+        file: int,
+        name: bytes,
+        place: Place,
+    ) -> None:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
-            "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
+            "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)
+        ).fetchone()
         # After an fsync, an upload continues with the file that it has created, which still counts as new. An inline
         # upload has the same ID as the file and the version that it has published.
         is_new = upload.file >= upload.id and old_version == upload.base and maker == principal.uid
@@ -165,18 +204,32 @@ class Publisher:
         is_restart = upload.truncate and fresh.blocks.may_restart(principal.uid, file)
         sets_mode = command.attrs.mode is not None and (is_new or place.rights & ATTRIBUTES)
         version = version._replace(
-            file=file, replaced_bytes=old_size, mode=version.mode if sets_mode else mode,
+            file=file,
+            replaced_bytes=old_size,
+            mode=version.mode if sets_mode else mode,
             atime=atime if version.atime is None else version.atime,
-            needed_rights=WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
+            needed_rights=WRITE if is_new or is_own or is_block or is_restart else OVERWRITE,
+        )
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             self._admission.admit(version, Space(NO_QUOTA, 0))  # the sender's limits and rights are reported first
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         partial = self._partials.get(upload.uid, upload.parent, upload.name)
-        if partial is not None and ((upload.file and partial.upload == upload.id)
-                                    or self._namespace.lookup(upload.parent, upload.name) == (file, FILE)):
+        if partial is not None and (
+            (upload.file and partial.upload == upload.id)
+            or self._namespace.lookup(upload.parent, upload.name) == (file, FILE)
+        ):
             self._partials.drop(upload.uid, upload.parent, upload.name)
-        self._admission.store(version, Space(self._quota(principal, upload, place), manifest.size, replaced=old_size),
-                              goes_on=is_synced or is_block or (is_own and not old_size),
-                              finisher=principal.uid if is_own else 0)
-        self._uploads.overwrites.published(principal.uid, principal.session, file, upload.parent, upload.name,
-                                           is_replaced=bool(upload.truncate or not upload.file or not manifest.size))
+        self._admission.store(
+            version,
+            Space(self._quota(principal, upload, place), manifest.size, replaced=old_size),
+            goes_on=is_synced or is_block or (is_own and not old_size),
+            finisher=principal.uid if is_own else 0,
+        )
+        self._uploads.overwrites.published(
+            principal.uid,
+            principal.session,
+            file,
+            upload.parent,
+            upload.name,
+            is_replaced=bool(upload.truncate or not upload.file or not manifest.size),
+        )

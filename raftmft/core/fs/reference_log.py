@@ -68,8 +68,11 @@ def head(db: sqlite3.Connection) -> Cursor:
 
 def bytes_after(db: sqlite3.Connection, cursor: Cursor) -> int:
     """Returns about how much of REFERENCE_LOG_BYTES the rows after the cursor take. It needs feature level 14."""
-    return int(db.execute("SELECT coalesce(max(total) - min(total), 0) FROM reference_log_sizes WHERE seq >= ?",
-                          (cursor.seq,)).fetchone()[0])
+    return int(
+        db.execute(
+            "SELECT coalesce(max(total) - min(total), 0) FROM reference_log_sizes WHERE seq >= ?", (cursor.seq,)
+        ).fetchone()[0]
+    )
 
 
 def read(db: sqlite3.Connection, cursor: Cursor, until: int) -> tuple[list[Change], Cursor]:
@@ -84,14 +87,21 @@ def read(db: sqlite3.Connection, cursor: Cursor, until: int) -> tuple[list[Chang
         return _scan(db, cursor) if cursor.is_scanning else ([], cursor)
     rows, intact, _, chain = db.execute(
         f"SELECT count(*), sum({_IS_INTACT}), max(seq), chain FROM reference_log WHERE seq > ? AND seq <= ?",
-        (cursor.seq, last)).fetchone()
+        (cursor.seq, last),
+    ).fetchone()
     if rows != last - cursor.seq:
         raise LogGap("the state's log of references is incomplete")
     if intact != rows:
         raise LogDamaged("the state's log of references is damaged; check this host's disk and memory")
-    changes = _changes(db, "delta, owner, position, key * (source = 0), size, depth",
-                       "reference_log WHERE seq > ? AND seq <= ? AND (source, key) <= (?, ?)",
-                       cursor.seq, last, cursor.source, cursor.key)
+    changes = _changes(
+        db,
+        "delta, owner, position, key * (source = 0), size, depth",
+        "reference_log WHERE seq > ? AND seq <= ? AND (source, key) <= (?, ?)",
+        cursor.seq,
+        last,
+        cursor.source,
+        cursor.key,
+    )
     return changes, cursor._replace(seq=last, chain=chain)
 
 
@@ -115,16 +125,23 @@ def _scan(db: sqlite3.Connection, cursor: Cursor) -> tuple[list[Change], Cursor]
     table, key, owner, position, _, condition, depth = (part.replace("@", "t") for part in LOGGED[cursor.source])
     if not db.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (table,)).fetchone():  # it is of a later level
         return [], Cursor(cursor.seq, cursor.chain, cursor.source + 1)
-    last = db.execute(f"SELECT {key} FROM {table} WHERE {key} > ? ORDER BY {key} LIMIT 1 OFFSET ?",
-                      (cursor.key, PAGE - 1)).fetchone()
-    changes = _changes(db, f"1, {owner}, {position}, {key} * ({cursor.source} = 0), size, {depth}",
-                       f"{table} t WHERE {key} > ? AND {key} <= ? AND +({condition})",
-                       cursor.key, last[0] if last else _AFTER_ALL)
+    last = db.execute(
+        f"SELECT {key} FROM {table} WHERE {key} > ? ORDER BY {key} LIMIT 1 OFFSET ?", (cursor.key, PAGE - 1)
+    ).fetchone()
+    changes = _changes(
+        db,
+        f"1, {owner}, {position}, {key} * ({cursor.source} = 0), size, {depth}",
+        f"{table} t WHERE {key} > ? AND {key} <= ? AND +({condition})",
+        cursor.key,
+        last[0] if last else _AFTER_ALL,
+    )
     return changes, cursor._replace(key=last[0]) if last else Cursor(cursor.seq, cursor.chain, cursor.source + 1)
 
 
 def _changes(db: sqlite3.Connection, columns: str, rows: str, *parameters: int) -> Any:
     """Fetches a page as one value, because a thread must reacquire the interpreter lock for each row."""
-    return json.loads(db.execute(
-        f"SELECT json_group_array(json_array({columns}, length(ids) / 32, hex(ids))) FROM {rows}",
-        parameters).fetchone()[0])
+    return json.loads(
+        db.execute(
+            f"SELECT json_group_array(json_array({columns}, length(ids) / 32, hex(ids))) FROM {rows}", parameters
+        ).fetchone()[0]
+    )

@@ -25,8 +25,9 @@ class Renaming:
         self._sent_names = namespace.sent_names
         self.handlers: Handlers = {NoteSentName: self._note}
 
-    def free_name(self, user: str, sent: bytes, numbers: Iterable[int],
-                  is_free: Callable[[bytes], bool]) -> bytes | None:
+    def free_name(
+        self, user: str, sent: bytes, numbers: Iterable[int], is_free: Callable[[bytes], bool]
+    ) -> bytes | None:
         """Returns the first free name with one of the numbers, or None. Raises Refuse if no such name is allowed."""
         return next(filter(is_free, (self._numbered(user, sent, number) for number in numbers)), None)
 
@@ -41,23 +42,29 @@ class Renaming:
                 check_name(self._namespace.profiles.of(user), name)
                 if len(name) <= MAX_NAME_BYTES and (is_temporary(sent) or not is_temporary(name)):
                     return name
-        raise Refuse(Code.PERMISSION, f"the name {text_of(sent)} cannot be used now; give the file another name, or "
-                                      "try again later")
+        raise Refuse(
+            Code.PERMISSION,
+            f"the name {text_of(sent)} cannot be used now; give the file another name, or try again later",
+        )
 
-    def publish_as(self, upload: Upload, name: bytes, sent: Iterable[bytes],
-                   publish: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    def publish_as(
+        self, upload: Upload, name: bytes, sent: Iterable[bytes], publish: Callable[[], dict[str, Any]]
+    ) -> dict[str, Any]:
         """Gives a live upload its final name, which differs if its own was taken meanwhile, and returns `publish()`.
 
         If the new name needs a further verdict, the upload keeps that name, so that the node inspects it under it.
         """
+
         def keep_name() -> None:
             db = self._state.db
             self._sent_names.put(upload.parent, name, sent)
             self._uploads.rebind([upload.id], upload.parent, name)
             if upload.base < 0:  # a resumable upload, which may have further writers
                 db.execute("UPDATE resumable SET name = ? WHERE id = ?", (name, -upload.base))
-                db.execute("UPDATE uploads SET name = ? WHERE file = 0 AND parent = ? AND name = ? AND base = ?",
-                           (name, upload.parent, upload.name, upload.base))
+                db.execute(
+                    "UPDATE uploads SET name = ? WHERE file = 0 AND parent = ? AND name = ? AND base = ?",
+                    (name, upload.parent, upload.name, upload.base),
+                )
 
         self._sent_names.put(upload.parent, name, sent)
         self._uploads.rebind([upload.id], upload.parent, name)

@@ -67,7 +67,7 @@ class Reservations:
         if self._settings.level < RELEASE_0_4 or not self._state.cache.may_have_rows["reservations"]:
             return set()
         file, _ = self._namespace.lookup(parent, name) or (0, None)
-        idle = [number for number, in self._state.db.execute(f"SELECT upload {_IDLE}", (file,))]
+        idle = [number for (number,) in self._state.db.execute(f"SELECT upload {_IDLE}", (file,))]
         return {*idle, *self._attempts_at(principal, parent, name)}
 
     def _attempts_at(self, principal: Principal, parent: int, name: bytes) -> list[int]:
@@ -82,8 +82,9 @@ class Reservations:
             "UNION ALL SELECT id, uid, session FROM uploads WHERE file = +? AND file > 0 AND truncate) u "
             "CROSS JOIN reservations r ON r.upload = u.id WHERE u.uid = ? AND NOT EXISTS (SELECT 1 FROM sessions "
             "WHERE id IN (u.session, ?) AND substr(source, 1, 5) IN ('link:', 'pull:')) ORDER BY u.id LIMIT ?",
-            (parent, name, file, principal.uid, principal.session, MAX_EARLIER_ATTEMPTS))
-        return [number for number, in rows]
+            (parent, name, file, principal.uid, principal.session, MAX_EARLIER_ATTEMPTS),
+        )
+        return [number for (number,) in rows]
 
     def _reserve(self, command: ReserveSpace) -> dict[str, Any]:
         principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
@@ -132,21 +133,26 @@ class Reservations:
         free_bytes = quota.largest_size(saved=saved, replaced=replaced) - size
         granted = size if command.is_announced else size + min(free_bytes, _headroom(size, free_bytes + slack_left))
         allowed = max(granted, promised)  # the worker has continued to write up to the earlier promise
-        db.execute("INSERT INTO reservations VALUES (?,?,?,?,?,?,?,?,?)",
-                   (upload.id, tree, size, allowed, saved, max(0, -upload.base), replaced, file, self._state.now_ms))
+        db.execute(
+            "INSERT INTO reservations VALUES (?,?,?,?,?,?,?,?,?)",
+            (upload.id, tree, size, allowed, saved, max(0, -upload.base), replaced, file, self._state.now_ms),
+        )
         return {"allowed": allowed}
 
     def _tree_of(self, upload: Upload) -> int:
         """Returns the tree in which the upload would be published, or 0 if its directory or tree was removed."""
         row = self._state.db.execute(
             "SELECT uid FROM inodes i WHERE id = ? AND (uid = ? OR EXISTS (SELECT 1 FROM folders WHERE id = i.uid))",
-            (upload.file or upload.parent, upload.uid)).fetchone()
+            (upload.file or upload.parent, upload.uid),
+        ).fetchone()
         return int(row[0]) if row else 0
 
     def _saved_bytes(self, upload: Upload) -> int:
         row = self._state.db.execute(
             "SELECT size FROM partials WHERE upload = +? AND upload > 0 UNION ALL "
-            "SELECT size FROM resumable WHERE id = ?", (upload.id, -upload.base)).fetchone()
+            "SELECT size FROM resumable WHERE id = ?",
+            (upload.id, -upload.base),
+        ).fetchone()
         return int(row[0]) if row else 0
 
     def _take_replaced(self, upload: Upload, unchanged: int) -> tuple[int, int]:

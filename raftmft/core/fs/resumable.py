@@ -71,14 +71,21 @@ class ResumableUploads:
         self._namespace, self._uploads, self._reservations = fs.namespace, fs.uploads, fs.reservations
         self._store = ResumableStore(self._state)
         self._publish: Handler = fs.publisher.publish
-        self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, ResumableOpen: self._open,
-                                   ResumableRevoke: self._revoke, ResumableDelete: self._delete}
+        self.handlers: Handlers = {
+            ResumableCreate: self._create,
+            ResumablePut: self._put,
+            ResumableOpen: self._open,
+            ResumableRevoke: self._revoke,
+            ResumableDelete: self._delete,
+        }
 
     def wrap(self, inner: Handlers, publishing: list[type[Any]]) -> Handlers:
         """Returns the outermost handlers of Checkpoint and of the commands that publish an upload."""
         self._publish = inner[Publish]
-        return {Checkpoint: partial(self._checkpoint, inner[Checkpoint]),
-                **{kind: partial(self._finish, inner[kind]) for kind in publishing}}
+        return {
+            Checkpoint: partial(self._checkpoint, inner[Checkpoint]),
+            **{kind: partial(self._finish, inner[kind]) for kind in publishing},
+        }
 
     # --- queries for the node. They raise Refuse, and change nothing. ----------------------------------------------
     def find(self, session: int, key: bytes) -> Resumable:
@@ -112,7 +119,8 @@ class ResumableUploads:
         if (who := session_of(self._state, session)).is_visitor:
             spec = replace(spec, path=self._namespace.visitors.free_path(who, spec.path), overwrite=False)
         principal, resolved, is_own = self._uploads.check_open(
-            BeginUpload(session, spec.path, truncate=True, exclusive=not spec.overwrite))
+            BeginUpload(session, spec.path, truncate=True, exclusive=not spec.overwrite)
+        )
         if resolved.kind == FILE:
             if not spec.overwrite:
                 raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
@@ -144,8 +152,11 @@ class ResumableUploads:
     def _put(self, command: ResumablePut) -> Value:
         """Publishes a small file. A refusal leaves no trace, because the worker then uses ResumableCreate."""
         size = command.manifest.size
-        if (size > MAX_INLINE_BYTES or size != command.spec.length
-                or len(command.stored) not in (size, size + ENCRYPTION_BYTES)):
+        if (
+            size > MAX_INLINE_BYTES
+            or size != command.spec.length
+            or len(command.stored) not in (size, size + ENCRYPTION_BYTES)
+        ):
             raise Refuse(Code.INVALID, "the content of an inline upload has the wrong length")
         try:
             principal, resolved = self.check_new(command.session, command.spec)
@@ -154,8 +165,14 @@ class ResumableUploads:
                 raise Refuse(Code.CONFLICT, "the upload exists")
             row = self._new_row(principal, owner, resolved, command.spec)
             self._record_open(principal, self._namespace.place(principal.user, row.parent, row.name), 0)
-            publish = Publish(command.session, row.id, command.manifest, self._settings.placement, command.digest,
-                              Attrs(atime=row.mtime, mtime=row.mtime))
+            publish = Publish(
+                command.session,
+                row.id,
+                command.manifest,
+                self._settings.placement,
+                command.digest,
+                Attrs(atime=row.mtime, mtime=row.mtime),
+            )
             self._uploads.while_live(self._writer_of(principal, row), lambda: self._publish(publish))
         except Refuse as refusal:
             raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
@@ -200,8 +217,12 @@ class ResumableUploads:
     def _finish(self, inner: Handler, command: Any) -> Value:
         """Completes the upload if its writer publishes it, or leaves it pending inspection."""
         # A writer outlives its row only if its directory or its link is gone, and `inner` then refuses it.
-        if self._settings.level < WEB_ACCESS or not self._state.cache.may_have_rows["resumable"] or (
-                upload := self._uploads.get(command.upload)) is None or upload.base >= 0:
+        if (
+            self._settings.level < WEB_ACCESS
+            or not self._state.cache.may_have_rows["resumable"]
+            or (upload := self._uploads.get(command.upload)) is None
+            or upload.base >= 0
+        ):
             return inner(command)
         row = self._row_of(self._uploads.live(upload.id, command.session))
         if command.manifest.size != row.length or command.goes_on:
@@ -250,15 +271,32 @@ class ResumableUploads:
 
     def _row_for(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
         return Resumable(
-            self._state.index, *owner, spec.key, resolved.tree, resolved.parent, resolved.name, spec.length,
-            int(spec.overwrite and not principal.is_visitor), spec.mtime, spec.metadata, is_complete=0, size=0, depth=0,
-            ids=EMPTY.ids, version=0, upload=0, session=principal.session, address=principal.address,
-            touched_ms=self._state.now_ms)
+            self._state.index,
+            *owner,
+            spec.key,
+            resolved.tree,
+            resolved.parent,
+            resolved.name,
+            spec.length,
+            int(spec.overwrite and not principal.is_visitor),
+            spec.mtime,
+            spec.metadata,
+            is_complete=0,
+            size=0,
+            depth=0,
+            ids=EMPTY.ids,
+            version=0,
+            upload=0,
+            session=principal.session,
+            address=principal.address,
+            touched_ms=self._state.now_ms,
+        )
 
     def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
         if principal.is_visitor and self._settings.level >= RELEASE_0_4:
             oldest = self._store.by_id(
-                self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS))
+                self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS)
+            )
         else:
             oldest = self._store.least_recent(owner) if self._store.unfinished(owner) >= MAX_UNFINISHED else None
         if oldest is None:
@@ -307,20 +345,40 @@ class ResumableUploads:
         return place
 
     def _writer_of(self, principal: Principal, row: Resumable) -> Upload:
-        return Upload(self._state.index, principal.session, principal.uid, row.parent, row.name, file=0, base=-row.id,
-                      truncate=1, exclusive=int(not row.overwrite), append=0, mode=FILE_MODE)
+        return Upload(
+            self._state.index,
+            principal.session,
+            principal.uid,
+            row.parent,
+            row.name,
+            file=0,
+            base=-row.id,
+            truncate=1,
+            exclusive=int(not row.overwrite),
+            append=0,
+            mode=FILE_MODE,
+        )
 
     def _begin_writer(self, principal: Principal, row: Resumable) -> Value:
         self._uploads.check_count(principal.session)
         upload = self._writer_of(principal, row)
         self._uploads.add(upload)
-        row = self._store.touch(row, length=row.length, upload=upload.id, session=principal.session,
-                                address=principal.address)
-        limits = [self._namespace.profiles.of(principal.user).max_upload_bytes,
-                  self._namespace.visitors.check_size(principal, 0) if principal.is_visitor else 0]
+        row = self._store.touch(
+            row, length=row.length, upload=upload.id, session=principal.session, address=principal.address
+        )
+        limits = [
+            self._namespace.profiles.of(principal.user).max_upload_bytes,
+            self._namespace.visitors.check_size(principal, 0) if principal.is_visitor else 0,
+        ]
         return self._value(row) | {
-            "upload": upload.id, "size": row.size, "depth": row.depth, "ids": row.ids, "version": row.version,
-            "placement": self._settings.placement, "most": min(filter(None, limits), default=0)}
+            "upload": upload.id,
+            "size": row.size,
+            "depth": row.depth,
+            "ids": row.ids,
+            "version": row.version,
+            "placement": self._settings.placement,
+            "most": min(filter(None, limits), default=0),
+        }
 
     def _end_writers(self, row: Resumable, keep: int = 0) -> Value:
         """Revokes all but the `keep` oldest writers. Only the latest is notified; the others are about to publish."""
@@ -341,17 +399,39 @@ class ResumableUploads:
         self._namespace.releases += bool(row.size)
         if failure is not None and not row.is_complete:
             place = self._namespace.place(user, row.parent, row.name)
-            self._audit.record(UPLOAD_FAILED, user=user, path=place.text, target=place.label, address=row.address,
-                               session=row.session, size=row.size, outcome=failure.text)
+            self._audit.record(
+                UPLOAD_FAILED,
+                user=user,
+                path=place.text,
+                target=place.label,
+                address=row.address,
+                session=row.session,
+                size=row.size,
+                outcome=failure.text,
+            )
         return self._end_writers(row)
 
     def _record_open(self, principal: Principal, place: Place, size: int) -> None:
-        self._audit.record("open", user=principal.user, path=place.text, target=place.label, member=principal.member,
-                           address=principal.address, session=principal.session, size=size, outcome="ok, to write")
+        self._audit.record(
+            "open",
+            user=principal.user,
+            path=place.text,
+            target=place.label,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=size,
+            outcome="ok, to write",
+        )
 
     def _value(self, row: Resumable) -> Value:
-        return {"id": row.id, "offset": row.offset, "length": row.length, "is_complete": bool(row.is_complete),
-                "expires_ms": row.expires_ms}
+        return {
+            "id": row.id,
+            "offset": row.offset,
+            "length": row.length,
+            "is_complete": bool(row.is_complete),
+            "expires_ms": row.expires_ms,
+        }
 
 
 def missing() -> Refuse:

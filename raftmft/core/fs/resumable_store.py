@@ -23,9 +23,11 @@ def unfinished_sql(level: int) -> str:
     """Returns a table of all partial uploads and unfinished resumable uploads, with the main columns of `partials`."""
     if level < WEB_ACCESS:
         return "partials"
-    return ("(SELECT uid, parent, name, upload, begun, size, touched_ms FROM partials UNION ALL "
-            "SELECT uid, parent, name, upload * (upload IN (SELECT id FROM uploads)), id, size, touched_ms "
-            "FROM resumable WHERE is_complete = 0)")
+    return (
+        "(SELECT uid, parent, name, upload, begun, size, touched_ms FROM partials UNION ALL "
+        "SELECT uid, parent, name, upload * (upload IN (SELECT id FROM uploads)), id, size, touched_ms "
+        "FROM resumable WHERE is_complete = 0)"
+    )
 
 
 class Owner(NamedTuple):
@@ -90,14 +92,19 @@ class ResumableStore:
 
     def writers(self, row: Resumable) -> list[int]:
         """Returns the live uploads that write to it, oldest first."""
-        rows = self._state.db.execute("SELECT id FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND base = ? "
-                                      "ORDER BY id", (row.parent, row.name, -row.id))
-        return [upload for upload, in rows]
+        rows = self._state.db.execute(
+            "SELECT id FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND base = ? ORDER BY id",
+            (row.parent, row.name, -row.id),
+        )
+        return [upload for (upload,) in rows]
 
     def unfinished(self, owner: Owner) -> int:
         """Returns the number of the owner's unfinished uploads."""
-        return int(self._state.db.execute(
-            "SELECT count(*) FROM resumable WHERE uid = ? AND link = ? AND is_complete = 0", owner).fetchone()[0])
+        return int(
+            self._state.db.execute(
+                "SELECT count(*) FROM resumable WHERE uid = ? AND link = ? AND is_complete = 0", owner
+            ).fetchone()[0]
+        )
 
     def least_recent(self, owner: Owner) -> Resumable:
         """Returns the owner's unfinished upload that has been idle for the longest time. There must be one."""
@@ -109,8 +116,9 @@ class ResumableStore:
 
     def expired(self, limit: int) -> list[Resumable]:
         """Returns up to `limit` uploads whose time is over."""
-        return self._select("touched_ms <= ? ORDER BY touched_ms, id LIMIT ?",
-                            self._state.now_ms - EXPIRE_AFTER_MS, limit)
+        return self._select(
+            "touched_ms <= ? ORDER BY touched_ms, id LIMIT ?", self._state.now_ms - EXPIRE_AFTER_MS, limit
+        )
 
     def add(self, row: Resumable) -> None:
         """Inserts an upload without content."""
@@ -119,15 +127,19 @@ class ResumableStore:
     def touch(self, row: Resumable, **columns: Any) -> Resumable:
         """Changes some columns, restarts the expiry period, and returns the new row."""
         columns["touched_ms"] = self._state.now_ms
-        self._state.db.execute(f"UPDATE resumable SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
-                               (*columns.values(), row.id))
+        self._state.db.execute(
+            f"UPDATE resumable SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+            (*columns.values(), row.id),
+        )
         return row._replace(**columns)
 
     def set_content(self, row: Resumable, content: Manifest) -> None:
         """Stores a checkpoint."""
         if content.depth == IN_PIECES and self._state.now_ms - row.touched_ms < TOUCH_EVERY_MS:
-            self._state.db.execute("UPDATE resumable SET size = ?, depth = ?, ids = ?, version = ? WHERE id = ?",
-                                   (content.size, content.depth, content.ids, self._state.index, row.id))
+            self._state.db.execute(
+                "UPDATE resumable SET size = ?, depth = ?, ids = ?, version = ? WHERE id = ?",
+                (content.size, content.depth, content.ids, self._state.index, row.id),
+            )
         else:
             self.touch(row, size=content.size, depth=content.depth, ids=content.ids, version=self._state.index)
 
@@ -139,7 +151,9 @@ class ResumableStore:
         """Forgets the owner's oldest completed uploads beyond MAX_COMPLETED."""
         self._state.db.execute(
             "DELETE FROM resumable WHERE id IN (SELECT id FROM resumable WHERE uid = ? AND link = ? AND "
-            "is_complete = 1 ORDER BY touched_ms DESC, id DESC LIMIT -1 OFFSET ?)", (*owner, MAX_COMPLETED))
+            "is_complete = 1 ORDER BY touched_ms DESC, id DESC LIMIT -1 OFFSET ?)",
+            (*owner, MAX_COMPLETED),
+        )
 
     def delete(self, row: Resumable) -> None:
         """Deletes an upload."""

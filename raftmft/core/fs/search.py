@@ -71,8 +71,9 @@ class FileSearch:
     def __init__(self, state: State, namespace: Namespace, descriptions: Descriptions) -> None:
         self._state, self._namespace, self._descriptions = state, namespace, descriptions
 
-    def step(self, session: int, path: Path, query: NameQuery, after: Path, limit: int,
-             has_time: Callable[[], bool]) -> Matches:
+    def step(
+        self, session: int, path: Path, query: NameQuery, after: Path, limit: int, has_time: Callable[[], bool]
+    ) -> Matches:
         """Examines the names that follow the position `after`, until it has `limit` matches or `has_time` is false.
 
         It examines at least one name. Raises Refuse for the visitor of a link, and unless the user may list `path`.
@@ -89,7 +90,7 @@ class FileSearch:
                 if query.matches(name) and _has_valid_path(directory, name):
                     found += self._match(session, (*directory.path, name), len(top.path))
                 if len(found) >= limit or not has_time():
-                    return Matches(found, (*directory.path[len(top.path):], name))
+                    return Matches(found, (*directory.path[len(top.path) :], name))
                 if kind == DIRECTORY and _has_valid_path(directory, name):
                     inner = self._enter(view, directory, name, inode)
                     stack.append((inner, self._children(view, inner, b"", query)))
@@ -98,8 +99,9 @@ class FileSearch:
                 stack.pop()
         return Matches(found, None)
 
-    def _resume(self, view: View, directory: _Directory, after: Path,
-                query: NameQuery) -> list[tuple[_Directory, Iterator[_Child]]]:
+    def _resume(
+        self, view: View, directory: _Directory, after: Path, query: NameQuery
+    ) -> list[tuple[_Directory, Iterator[_Child]]]:
         """Returns the directories from the top down to a position, each with the children that are left."""
         stack = []
         for name in after:
@@ -157,8 +159,11 @@ class FileSearch:
         while directories:
             group, directories = directories[:count], directories[count:]
             rows = self._state.db.execute(_CONTENTS, (json.dumps([child[1] for child in group]), SMALL_NAMES))
-            kept = [child for child, (names,) in zip(group, rows.fetchall(), strict=True)
-                    if names is None or query.may_match(names)]
+            kept = [
+                child
+                for child, (names,) in zip(group, rows.fetchall(), strict=True)
+                if names is None or query.may_match(names)
+            ]
             yield from kept
             # The step may end in a directory that is kept, and the next would read the rest of its group again.
             count = 1 if len(kept) == len(group) else DIRECTORIES_PER_QUERY

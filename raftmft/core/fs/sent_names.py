@@ -26,8 +26,10 @@ _NEVER, _JUST_GONE = 0, 1
 """Special values of `check_ms`. The trigger in tables.py sets the second, because it does not know the time."""
 _AT = "parent = ?1 AND name = ?2"
 _IS_PUBLISHED = f"EXISTS (SELECT 1 FROM dentries WHERE {_AT})"
-_IS_ARRIVING = (f"EXISTS (SELECT 1 FROM uploads WHERE file = 0 AND {_AT} UNION ALL SELECT 1 FROM held WHERE {_AT} "
-                f"UNION ALL SELECT 1 FROM resumable WHERE {_AT} UNION ALL SELECT 1 FROM partials WHERE {_AT})")
+_IS_ARRIVING = (
+    f"EXISTS (SELECT 1 FROM uploads WHERE file = 0 AND {_AT} UNION ALL SELECT 1 FROM held WHERE {_AT} "
+    f"UNION ALL SELECT 1 FROM resumable WHERE {_AT} UNION ALL SELECT 1 FROM partials WHERE {_AT})"
+)
 
 
 class SentNames:
@@ -49,9 +51,13 @@ class SentNames:
         """Returns the sent names of the file that has, will have or last had this name."""
         if not self._may_exist:
             return []
-        return [sent for sent, in self._state.db.execute(
-            f"SELECT sent FROM sent_names WHERE {_AT} AND NOT (is_gone AND {_IS_PUBLISHED}) ORDER BY sent",
-            (parent, name))]
+        return [
+            sent
+            for (sent,) in self._state.db.execute(
+                f"SELECT sent FROM sent_names WHERE {_AT} AND NOT (is_gone AND {_IS_PUBLISHED}) ORDER BY sent",
+                (parent, name),
+            )
+        ]
 
     def is_arriving(self, parent: int, name: bytes) -> bool:
         """Returns whether an unfinished upload or a pending file may still get this name."""
@@ -61,9 +67,14 @@ class SentNames:
         """Like `at`, for a published file."""
         if not self._may_exist:
             return []
-        return [sent for sent, in self._state.db.execute(
-            "SELECT DISTINCT sent FROM dentries CROSS JOIN sent_names USING (parent, name) WHERE inode = ? AND "
-            "name = ? AND NOT is_gone ORDER BY sent", (inode, name))]
+        return [
+            sent
+            for (sent,) in self._state.db.execute(
+                "SELECT DISTINCT sent FROM dentries CROSS JOIN sent_names USING (parent, name) WHERE inode = ? AND "
+                "name = ? AND NOT is_gone ORDER BY sent",
+                (inode, name),
+            )
+        ]
 
     def of_location(self, location: str) -> list[bytes]:
         """Like `at`, for a location such as "/:FOLDER/path" or "/USER/path"."""
@@ -77,8 +88,12 @@ class SentNames:
         if not (names := _names_of(location)):
             return None
         db, tree = self._state.db, location.split("/")[1]
-        row = db.execute("SELECT id FROM folders WHERE name = ?" if tree.startswith(":") else
-                         "SELECT home FROM users WHERE name = ?", (tree.removeprefix(":"),)).fetchone()
+        row = db.execute(
+            "SELECT id FROM folders WHERE name = ?"
+            if tree.startswith(":")
+            else "SELECT home FROM users WHERE name = ?",
+            (tree.removeprefix(":"),),
+        ).fetchone()
         for name in names[:-1]:
             row = row and db.execute(f"SELECT inode FROM dentries WHERE {_AT}", (row[0], name)).fetchone()
         return (row[0], names[-1]) if row else None
@@ -90,23 +105,29 @@ class SentNames:
             return
         db = self._state.db
         db.execute(f"DELETE FROM sent_names WHERE {_AT} AND (is_gone OR NOT {_IS_ARRIVING})", (parent, name))
-        db.executemany("INSERT OR IGNORE INTO sent_names VALUES (?,?,?,0,?)",
-                       [(name, parent, one, self._state.now_ms + KEEP_MS) for one in others[:MAX_SENT_NAMES]])
+        db.executemany(
+            "INSERT OR IGNORE INTO sent_names VALUES (?,?,?,0,?)",
+            [(name, parent, one, self._state.now_ms + KEEP_MS) for one in others[:MAX_SENT_NAMES]],
+        )
 
     def sweep(self) -> bool:
         """Deletes the rows that are no longer needed. Returns True if there may be more."""
         if not self._may_exist:
             return False
         db, now_ms = self._state.db, self._state.now_ms
-        rows = db.execute("SELECT parent, name, sent, is_gone, check_ms FROM sent_names WHERE check_ms > 0 AND "
-                          "check_ms <= ? ORDER BY check_ms, name, parent, sent LIMIT ?",
-                          (now_ms, SWEEP_AT_ONCE)).fetchall()
+        rows = db.execute(
+            "SELECT parent, name, sent, is_gone, check_ms FROM sent_names WHERE check_ms > 0 AND "
+            "check_ms <= ? ORDER BY check_ms, name, parent, sent LIMIT ?",
+            (now_ms, SWEEP_AT_ONCE),
+        ).fetchall()
         for *key, is_gone, check_ms in rows:
             is_published, is_arriving = db.execute(f"SELECT {_IS_PUBLISHED}, {_IS_ARRIVING}", key[:2]).fetchone()
             is_settled = is_published and not is_gone
             if is_settled or is_arriving or check_ms == _JUST_GONE:
-                db.execute(f"UPDATE sent_names SET check_ms = ?4 WHERE {_AT} AND sent = ?3",
-                           (*key, _NEVER if is_settled else now_ms + KEEP_MS))
+                db.execute(
+                    f"UPDATE sent_names SET check_ms = ?4 WHERE {_AT} AND sent = ?3",
+                    (*key, _NEVER if is_settled else now_ms + KEEP_MS),
+                )
             else:
                 db.execute(f"DELETE FROM sent_names WHERE {_AT} AND sent = ?3", key)
         return len(rows) == SWEEP_AT_ONCE

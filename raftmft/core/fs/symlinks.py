@@ -37,11 +37,17 @@ INODES_AT_ONCE, NAMES_AT_ONCE = 50_000, 2000
 _SCANNED = 1 << 62
 
 LEAVES_SUBDIRECTORY, LEAVES_MOUNT, BEYOND_CREATOR, TOO_LONG = (
-    "leaves-subdirectory", "leaves-mount", "beyond-creator", "too-long")
-REASONS = {LEAVES_SUBDIRECTORY: "leads out of a granted subdirectory",
-           LEAVES_MOUNT: "leads out of its home or mounted folder",
-           BEYOND_CREATOR: "leads beyond its creator's rights",
-           TOO_LONG: "leads through too many names"}
+    "leaves-subdirectory",
+    "leaves-mount",
+    "beyond-creator",
+    "too-long",
+)
+REASONS = {
+    LEAVES_SUBDIRECTORY: "leads out of a granted subdirectory",
+    LEAVES_MOUNT: "leads out of its home or mounted folder",
+    BEYOND_CREATOR: "leads beyond its creator's rights",
+    TOO_LONG: "leads through too many names",
+}
 
 
 class Followed(NamedTuple):
@@ -63,8 +69,10 @@ class Blocked(Refuse):
     def __init__(self, link: Followed, reason: str) -> None:
         # An absolute target may work for its creator, who sees the folder at another path.
         advice = "give it a relative target" if link.is_absolute and reason == LEAVES_MOUNT else "remove or replace it"
-        super().__init__(Code.PERMISSION, f"the symbolic link {text_of(link.path[-1])} {REASONS[reason]}, so it is "
-                                          f"not followed; {advice}")
+        super().__init__(
+            Code.PERMISSION,
+            f"the symbolic link {text_of(link.path[-1])} {REASONS[reason]}, so it is not followed; {advice}",
+        )
         self.inode, self.reason = link.inode, reason
 
 
@@ -107,7 +115,7 @@ class Symlinks:
             places.update(_grants_below(creator, mount, destination), _grants_below(follower, mount, destination))
         for place in places:
             rules = _rules_at(creator, mount, place)
-            lacking = follower.rule(mount.at + place[len(mount.below):]).rights & ~_rights(rules)
+            lacking = follower.rule(mount.at + place[len(mount.below) :]).rights & ~_rights(rules)
             if lacking and grants.isdisjoint(rules):
                 return False
         return True
@@ -135,9 +143,14 @@ class Symlinks:
 
     def tree_of(self, link: int) -> Mount:
         """Returns the home or folder that contains a link, mounted whole at the root."""
-        return Mount((), *self._state.db.execute(
-            "SELECT i.uid, coalesce(home, i.uid), coalesce(f.name, '') FROM inodes i LEFT JOIN users u ON "
-            "u.uid = i.uid LEFT JOIN folders f ON f.id = i.uid WHERE i.id = ?", (link,)).fetchone())
+        return Mount(
+            (),
+            *self._state.db.execute(
+                "SELECT i.uid, coalesce(home, i.uid), coalesce(f.name, '') FROM inodes i LEFT JOIN users u ON "
+                "u.uid = i.uid LEFT JOIN folders f ON f.id = i.uid WHERE i.id = ?",
+                (link,),
+            ).fetchone(),
+        )
 
     def _record(self, link: int, path: Path, *, is_old: bool) -> None:
         db = self._state.db
@@ -157,8 +170,10 @@ class Symlinks:
             return division.subdirectory_around(directory) or directory
         for rule in _rules_at(creator, tree, path):
             for scope in (rule.mount.in_tree(rule.path), directory):
-                if rule.rights & READ and not any(rule.rights & ~_rights(_rules_at(creator, tree, place))
-                                                  for place in [scope, *_grants_below(creator, tree, scope)]):
+                if rule.rights & READ and not any(
+                    rule.rights & ~_rights(_rules_at(creator, tree, place))
+                    for place in [scope, *_grants_below(creator, tree, scope)]
+                ):
                     return scope
         return None
 
@@ -173,10 +188,13 @@ class Symlinks:
         if not self.is_scanning:
             return False
         db, after, names = self._state.db, self._scanned_until(), 0
-        (last,) = db.execute("SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?",
-                             (after, INODES_AT_ONCE)).fetchone() or (_SCANNED,)
-        for link, in db.execute("SELECT id FROM inodes WHERE id > ? AND id <= ? AND kind = 2 AND nlink > 0 "
-                                "ORDER BY id LIMIT ?", (after, last, NAMES_AT_ONCE)).fetchall():
+        (last,) = db.execute(
+            "SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?", (after, INODES_AT_ONCE)
+        ).fetchone() or (_SCANNED,)
+        for (link,) in db.execute(
+            "SELECT id FROM inodes WHERE id > ? AND id <= ? AND kind = 2 AND nlink > 0 ORDER BY id LIMIT ?",
+            (after, last, NAMES_AT_ONCE),
+        ).fetchall():
             path = self._gate.path_of(link)
             self._record(link, path, is_old=True)
             names += 1 + len(path)
@@ -218,6 +236,10 @@ def _rights(rules: list[Rule]) -> int:
 
 def _grants_below(view: View, tree: Mount, directory: Path) -> list[Path]:
     """Returns the paths of the tree, at or below a directory, where a rule of the view begins or a mount hides it."""
-    places = (mount.in_tree(path) for path, rule in view.rules.items()
-              for mount in {rule.mount, view.rule(path[:-1]).mount} if mount.root == tree.root)
+    places = (
+        mount.in_tree(path)
+        for path, rule in view.rules.items()
+        for mount in {rule.mount, view.rule(path[:-1]).mount}
+        if mount.root == tree.root
+    )
     return [place for place in places if _contains(directory, place)]

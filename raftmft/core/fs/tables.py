@@ -25,9 +25,11 @@ def _count(row: str, sign: str) -> str:
     """Returns the SQL with which a trigger adds or subtracts an inode's names in `directory_counts`: all names of a
     directory or link, and all but one of a file.
     """
-    return (f"INSERT INTO directory_counts SELECT {row}.uid, {sign}({row}.nlink - ({row}.kind = 1)) "
-            f"WHERE {row}.nlink > ({row}.kind = 1) AND {row}.id <= (SELECT inode FROM directory_scan) "
-            "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names;")
+    return (
+        f"INSERT INTO directory_counts SELECT {row}.uid, {sign}({row}.nlink - ({row}.kind = 1)) "
+        f"WHERE {row}.nlink > ({row}.kind = 1) AND {row}.id <= (SELECT inode FROM directory_scan) "
+        "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names;"
+    )
 
 
 _LEVEL_1 = (
@@ -115,8 +117,10 @@ _LEVEL_8 = (
 
 def _charge(size: str) -> str:
     """Returns the SQL with which a trigger adds to the partial bytes of a resumable upload's home or folder."""
-    return (f"UPDATE users SET partial_bytes = partial_bytes + {size} WHERE uid = old.tree; "
-            f"UPDATE folders SET partial_bytes = partial_bytes + {size} WHERE id = old.tree;")
+    return (
+        f"UPDATE users SET partial_bytes = partial_bytes + {size} WHERE uid = old.tree; "
+        f"UPDATE folders SET partial_bytes = partial_bytes + {size} WHERE id = old.tree;"
+    )
 
 
 _RESUMABLE = (
@@ -294,10 +298,12 @@ HELD_BYTES = "(max(@.size - @.replaced, 0) - @.saved)"
 
 def _reserve(row: str, sign: str) -> str:
     """Returns the SQL with which a trigger adds or subtracts a reservation in `reserved_trees`."""
-    return (f"INSERT INTO reserved_trees VALUES (@.tree, {sign}{HELD_BYTES}, "
-            f"{sign}(max(@.allowed, @.replaced) - max(@.size, @.replaced))) ON CONFLICT (tree) "
-            "DO UPDATE SET held = held + excluded.held, headroom = headroom + excluded.headroom; "
-            "DELETE FROM reserved_trees WHERE tree = @.tree AND held = 0 AND headroom = 0;").replace("@", row)
+    return (
+        f"INSERT INTO reserved_trees VALUES (@.tree, {sign}{HELD_BYTES}, "
+        f"{sign}(max(@.allowed, @.replaced) - max(@.size, @.replaced))) ON CONFLICT (tree) "
+        "DO UPDATE SET held = held + excluded.held, headroom = headroom + excluded.headroom; "
+        "DELETE FROM reserved_trees WHERE tree = @.tree AND held = 0 AND headroom = 0;"
+    ).replace("@", row)
 
 
 _SAVED = "UPDATE reservations SET saved = new.size, size = max(size, new.size), allowed = max(allowed, new.size)"
@@ -346,35 +352,54 @@ _SENT_NAMES = (
 )
 
 LAYOUTS = {
-    BASELINE: Layout(_LEVEL_1, [
-        Table("opens", "session, id", 16, is_configuration=False, is_rehearsed=False),
-        Table("inodes", "id", 17, is_configuration=False, is_rehearsed=True),
-        Table("dentries", "parent, name", 18, is_configuration=False, is_rehearsed=False),
-        Table("uploads", "id", 19, is_configuration=False, is_rehearsed=False),
-        Table("sources", "upload, inode, version", 20, is_configuration=False, is_rehearsed=False),
-        Table("partials", "uid, parent, name", 21, is_configuration=False, is_rehearsed=False)]),
+    BASELINE: Layout(
+        _LEVEL_1,
+        [
+            Table("opens", "session, id", 16, is_configuration=False, is_rehearsed=False),
+            Table("inodes", "id", 17, is_configuration=False, is_rehearsed=True),
+            Table("dentries", "parent, name", 18, is_configuration=False, is_rehearsed=False),
+            Table("uploads", "id", 19, is_configuration=False, is_rehearsed=False),
+            Table("sources", "upload, inode, version", 20, is_configuration=False, is_rehearsed=False),
+            Table("partials", "uid, parent, name", 21, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
     ENCRYPTION: Layout(_LEVEL_2),
-    EVENT_ORDER: Layout(_LEVEL_6, [
-        Table("fresh", "file", 1, is_configuration=False, is_rehearsed=False),
-        Table("downloads", "version, user", 3, is_configuration=False, is_rehearsed=False)]),
-    SAFE_TRASH: Layout(_LEVEL_7, [
-        Table("directory_counts", "tree", 4, is_configuration=False, is_rehearsed=True),
-        Table("directory_scan", "inode", 5, is_configuration=False, is_rehearsed=True)]),
+    EVENT_ORDER: Layout(
+        _LEVEL_6,
+        [
+            Table("fresh", "file", 1, is_configuration=False, is_rehearsed=False),
+            Table("downloads", "version, user", 3, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    SAFE_TRASH: Layout(
+        _LEVEL_7,
+        [
+            Table("directory_counts", "tree", 4, is_configuration=False, is_rehearsed=True),
+            Table("directory_scan", "inode", 5, is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     SMALL_FILES: Layout(_LEVEL_8),
     WEB_ACCESS: Layout(_RESUMABLE, [Table("resumable", "id", is_configuration=False, is_rehearsed=False)]),
     PULL_JOBS: Layout(_OVERWRITES, [Table("overwrites", "file, uid", is_configuration=False, is_rehearsed=False)]),
-    RELEASE_0_4: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
-                        *_SENDER_VIEW), [
-        Table("ftp_uploads", "parent, name", is_configuration=False, is_rehearsed=False),
-        Table("ftp_replaced", "id", is_configuration=False, is_rehearsed=False),
-        Table("sent_names", "name, parent, sent", is_configuration=False, is_rehearsed=False),
-        Table("reservations", "upload", is_configuration=False, is_rehearsed=False),
-        Table("reserved_trees", "tree", is_configuration=False, is_rehearsed=False),
-        Table("symlinks", "inode", is_configuration=False, is_rehearsed=False),
-        Table("symlink_scan", "inode", is_configuration=False, is_rehearsed=True),
-        Table("open_journals", "id", is_configuration=False, is_rehearsed=True),
-        Table("reference_log", None, is_configuration=False, is_rehearsed=False)]),
-    RELEASE_0_5: Layout((*_REFERENCE_LOG_SIZES, *_ATTEMPTS), [
-        Table("attempts", "parent, name, uid, sender", is_configuration=False, is_rehearsed=False),
-        Table("reference_log_sizes", None, is_configuration=False, is_rehearsed=False)]),
+    RELEASE_0_4: Layout(
+        (*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES, *_SENDER_VIEW),
+        [
+            Table("ftp_uploads", "parent, name", is_configuration=False, is_rehearsed=False),
+            Table("ftp_replaced", "id", is_configuration=False, is_rehearsed=False),
+            Table("sent_names", "name, parent, sent", is_configuration=False, is_rehearsed=False),
+            Table("reservations", "upload", is_configuration=False, is_rehearsed=False),
+            Table("reserved_trees", "tree", is_configuration=False, is_rehearsed=False),
+            Table("symlinks", "inode", is_configuration=False, is_rehearsed=False),
+            Table("symlink_scan", "inode", is_configuration=False, is_rehearsed=True),
+            Table("open_journals", "id", is_configuration=False, is_rehearsed=True),
+            Table("reference_log", None, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    RELEASE_0_5: Layout(
+        (*_REFERENCE_LOG_SIZES, *_ATTEMPTS),
+        [
+            Table("attempts", "parent, name, uid, sender", is_configuration=False, is_rehearsed=False),
+            Table("reference_log_sizes", None, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
 }

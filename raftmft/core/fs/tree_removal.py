@@ -41,14 +41,19 @@ class TreeRemoval:
     def move_up(self, root: int, parent: int, name: bytes, inode: int) -> None:
         """Moves a directory that is about to be removed into `root`, under a free name."""
         # The name includes the Raft index, so that a user cannot create a long run of colliding names in advance.
-        free = next(one for one in (b"removed-%d-%d" % (self._state.index, number) for number in count(inode))
-                    if self._namespace.lookup(root, one) is None)
-        self._state.db.execute("UPDATE dentries SET parent = ?, name = ? WHERE parent = ? AND name = ?",
-                               (root, free, parent, name))
+        free = next(
+            one
+            for one in (b"removed-%d-%d" % (self._state.index, number) for number in count(inode))
+            if self._namespace.lookup(root, one) is None
+        )
+        self._state.db.execute(
+            "UPDATE dentries SET parent = ?, name = ? WHERE parent = ? AND name = ?", (root, free, parent, name)
+        )
 
     def _names(self, parent: int, limit: int) -> list[tuple[bytes, int, int]]:
-        return self._state.db.execute("SELECT name, inode, kind FROM dentries WHERE parent = ? ORDER BY name LIMIT ?",
-                                      (parent, limit)).fetchall()
+        return self._state.db.execute(
+            "SELECT name, inode, kind FROM dentries WHERE parent = ? ORDER BY name LIMIT ?", (parent, limit)
+        ).fetchall()
 
     def _take_out(self, tree: int, root: int, parent: int, name: bytes, inode: int, kind: int) -> None:
         if kind == DIRECTORY:

@@ -37,7 +37,8 @@ _KINDS = (
     "SELECT 'live' AS kind, u.id, s.uid, parent, name, u.file, size, touched_ms, upload, source FROM sessions s "
     "JOIN uploads u ON u.session = s.id JOIN reservations ON upload = u.id WHERE resumable = 0 AND saved = 0",
     "SELECT 'held' AS kind, id, gid AS uid, parent, name, 0 AS file, size, since_ms, 0 AS upload, '' AS source "
-    "FROM held CROSS JOIN inodes USING (id)")
+    "FROM held CROSS JOIN inodes USING (id)",
+)
 """One query for each kind, with the columns of _Row."""
 
 
@@ -58,8 +59,7 @@ class _Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UnfinishedUpload:
-    """An item of a list. `size` is the bytes that it has stored or reserved, and `path` is escaped as in the audit log.
-    """
+    """An item of a list. `size` is the bytes that it has stored or reserved, and `path` is escaped as in the audit log."""
 
     id: int
     user: str
@@ -75,8 +75,13 @@ def _select(context: Context, condition: str, value: int, after: int = 0, limit:
     if context.settings.level < RELEASE_0_4:
         raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_4, context.settings.level))
     kinds = (*_KINDS, WITHOUT_BYTES) if context.settings.level >= RELEASE_0_5 else _KINDS
-    rows = [_Row._make(row) for query in kinds for row in context.state.db.execute(
-        f"SELECT * FROM ({query}) t WHERE {condition} AND +id > ? ORDER BY +id LIMIT ?", (value, after, limit))]
+    rows = [
+        _Row._make(row)
+        for query in kinds
+        for row in context.state.db.execute(
+            f"SELECT * FROM ({query}) t WHERE {condition} AND +id > ? ORDER BY +id LIMIT ?", (value, after, limit)
+        )
+    ]
     return sorted(rows, key=lambda row: row.id)[:limit]
 
 
@@ -95,8 +100,10 @@ class UnfinishedLists:
     def of_session(self, session: int, after: int, limit: int) -> list[UnfinishedUpload]:
         """Lists those of the session's user, with their paths in the user's view."""
         who = reader(self._context.state, session)
-        return [self._item(row, self._namespace.place(who.user, *self._where(row)).text)
-                for row in _select(self._context, "uid = ?", who.uid, after, limit)]
+        return [
+            self._item(row, self._namespace.place(who.user, *self._where(row)).text)
+            for row in _select(self._context, "uid = ?", who.uid, after, limit)
+        ]
 
     def of_tree(self, path: str, after: int, limit: int) -> list[UnfinishedUpload]:
         """Lists those in /USER or /:FOLDER. This reads those of all trees, so call it in a thread."""
@@ -104,8 +111,10 @@ class UnfinishedLists:
         if names:
             raise Refuse(Code.INVALID, f"a quota applies to a whole home or folder; give {tree}")
         in_tree = "(SELECT i.uid FROM inodes i WHERE i.id = CASE t.file WHEN 0 THEN t.parent ELSE t.file END) = ?"
-        return [self._item(row, tree + self._namespace.place(view, *self._where(row)).text)
-                for row in _select(self._context, in_tree, view.uid, after, limit)]
+        return [
+            self._item(row, tree + self._namespace.place(view, *self._where(row)).text)
+            for row in _select(self._context, in_tree, view.uid, after, limit)
+        ]
 
     def _where(self, row: _Row) -> tuple[int, bytes]:
         return self._namespace.where(row.file, row.parent, row.name) or (row.parent, row.name)
@@ -113,16 +122,24 @@ class UnfinishedLists:
     def _item(self, row: _Row, path: str) -> UnfinishedUpload:
         state = PENDING if row.kind == "held" else UPLOADING if row.upload else INTERRUPTED
         source = row.source.partition(":")[0]
-        return UnfinishedUpload(row.id, _user_of(self._context, row), path, row.size, state,
-                                source if source in SENDERS else "user", row.touched_ms,
-                                row.touched_ms + EXPIRE_AFTER_MS if state == INTERRUPTED else None)
+        return UnfinishedUpload(
+            row.id,
+            _user_of(self._context, row),
+            path,
+            row.size,
+            state,
+            source if source in SENDERS else "user",
+            row.touched_ms,
+            row.touched_ms + EXPIRE_AFTER_MS if state == INTERRUPTED else None,
+        )
 
 
 class Discards:
     """Applies the commands that discard an item. `drop_pending` deletes the pending file with an ID."""
 
-    def __init__(self, context: Context, fs: FsDomain, resumable: ResumableUploads,
-                 drop_pending: Callable[[int], None]) -> None:
+    def __init__(
+        self, context: Context, fs: FsDomain, resumable: ResumableUploads, drop_pending: Callable[[int], None]
+    ) -> None:
         self._context, self._fs, self._resumable, self._drop_pending = context, fs, resumable, drop_pending
         self.handlers: Handlers = {DiscardUpload: self._by_user, AdminDiscardUpload: self._by_administrator}
 
@@ -140,16 +157,20 @@ class Discards:
     def _by_administrator(self, command: AdminDiscardUpload) -> dict[str, Any]:
         row = self._find(command.id, None)
         if row.kind == "held":
-            raise Refuse(Code.CONFLICT, "this upload is complete and awaits inspection; to delete it, run "
-                                        f"raftmft inspection drop {row.id}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"this upload is complete and awaits inspection; to delete it, run raftmft inspection drop {row.id}",
+            )
         self._context.audit.admin(f"file discard {row.id}", actor=command.actor)
         return self._discard(row, "an administrator")
 
     def _find(self, number: int, uid: int | None) -> _Row:
         rows = _select(self._context, "id = ?", number)
         if not rows or uid not in (None, rows[0].uid):
-            raise Refuse(Code.NOT_FOUND, "there is no such unfinished upload; it may have finished or been resumed, "
-                                         "so list the uploads again")
+            raise Refuse(
+                Code.NOT_FOUND,
+                "there is no such unfinished upload; it may have finished or been resumed, so list the uploads again",
+            )
         return rows[0]
 
     def _discard(self, row: _Row, by: str) -> dict[str, Any]:
@@ -163,6 +184,11 @@ class Discards:
             return {"revoked": row.upload}
         if row.kind == "partial":
             self._fs.partials.drop(row.uid, row.parent, row.name)
-        self._context.audit.record("partial", user=user, size=row.size, outcome="discarded",
-                                   path=self._fs.namespace.place(user, row.parent, row.name).text)
+        self._context.audit.record(
+            "partial",
+            user=user,
+            size=row.size,
+            outcome="discarded",
+            path=self._fs.namespace.place(user, row.parent, row.name).text,
+        )
         return {}

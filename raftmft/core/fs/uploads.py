@@ -78,16 +78,21 @@ class Upload(NamedTuple):
 class Uploads:
     """The live uploads of all sessions."""
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace, partials: Partials,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: Settings, namespace: Namespace, partials: Partials, audit: AuditWriter
+    ) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._partials, self._audit = partials, audit
         self._transient: Upload | None = None
         self.partials, self.clients = partials, Clients(state, settings)
         self.attempts, self.old_overwrites = Attempts(state), Overwrites(state, settings)
         partials.on_displaced = self._partial_displaced
-        self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end,
-                                   NoteOverwrite: lambda command: self.overwrites.note(command)}
+        self.handlers: Handlers = {
+            BeginUpload: self.begin,
+            Checkpoint: self.checkpoint,
+            EndUpload: self.end,
+            NoteOverwrite: lambda command: self.overwrites.note(command),
+        }
 
     @property
     def overwrites(self) -> Attempts | Overwrites:
@@ -111,8 +116,10 @@ class Uploads:
 
     def is_written(self, file: int) -> bool:
         """Returns whether a live upload is bound to the file."""
-        return self._state.db.execute(
-            "SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
+        return (
+            self._state.db.execute("SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", (file,)).fetchone()
+            is not None
+        )
 
     def count(self) -> int:
         """Returns the number of live uploads."""
@@ -155,10 +162,19 @@ class Uploads:
         # An upload that does not truncate the file gets its content, so it also requires the read right.
         is_own = self._namespace.fresh.may_rewrite(principal.uid, resolved.inode, resolved.name, resolved.rights)
         blocks = self._namespace.fresh.blocks
-        is_unfinished = (blocks.may_restart(principal.uid, resolved.inode) if command.truncate
-                         else blocks.may_extend(principal, resolved.inode, resolved.rights))
-        need(resolved.rights, WRITE if resolved.kind != FILE or (command.create and command.exclusive) or is_own
-             or is_unfinished else OVERWRITE if command.truncate else OVERWRITE | READ)
+        is_unfinished = (
+            blocks.may_restart(principal.uid, resolved.inode)
+            if command.truncate
+            else blocks.may_extend(principal, resolved.inode, resolved.rights)
+        )
+        need(
+            resolved.rights,
+            WRITE
+            if resolved.kind != FILE or (command.create and command.exclusive) or is_own or is_unfinished
+            else OVERWRITE
+            if command.truncate
+            else OVERWRITE | READ,
+        )
         check_name(profile, resolved.name)
         self.check_settled(resolved.parent, resolved.name)
         if resolved.kind is None and (resolved.tree != principal.uid or profile.own):
@@ -181,22 +197,36 @@ class Uploads:
         principal, resolved, is_own = self.check_open(command)
         self.check_count(principal.session)
         profile = self._namespace.profiles.of(principal.user)
-        value = (self._begin_new(command, principal, resolved.parent, resolved.name) if resolved.kind is None
-                 else self._begin_overwrite(command, principal, resolved.parent, resolved.name, resolved.inode, is_own))
-        self._audit.record("open", user=principal.user, path=path_text(resolved.path), member=principal.member,
-                           address=principal.address, session=principal.session, size=value["size"],
-                           outcome="ok, to write", target=profile.view.label(resolved.path))
+        value = (
+            self._begin_new(command, principal, resolved.parent, resolved.name)
+            if resolved.kind is None
+            else self._begin_overwrite(command, principal, resolved.parent, resolved.name, resolved.inode, is_own)
+        )
+        self._audit.record(
+            "open",
+            user=principal.user,
+            path=path_text(resolved.path),
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=value["size"],
+            outcome="ok, to write",
+            target=profile.view.label(resolved.path),
+        )
         return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value
 
-    def _begin_overwrite(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int,
-                         is_own: bool) -> dict[str, Any]:
+    def _begin_overwrite(
+        self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int, is_own: bool
+    ) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
         is_block = not command.truncate and self._namespace.fresh.blocks.may_extend(principal, file, WRITE)
-        self._namespace.gate.check(file, finisher=principal.uid if is_own else 0, goes_on=is_block,
-                                   discards=not is_block)
+        self._namespace.gate.check(
+            file, finisher=principal.uid if is_own else 0, goes_on=is_block, discards=not is_block
+        )
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
-            "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
+            "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)
+        ).fetchone()
         about: dict[str, Any] = {}
         if size and self._settings.level >= RELEASE_0_4:
             earlier = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
@@ -206,21 +236,41 @@ class Uploads:
             return self._resume_overwrite(command, principal, parent, name, file, version, mode)
         if command.truncate:
             size, depth, ids, digest, mtime = 0, 0, b"", "", None
-        value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode,
-                             content=Manifest(size, depth, ids), digest=digest)
+        value = self._insert(
+            command,
+            principal,
+            parent,
+            name,
+            file=file,
+            base=version,
+            mode=mode,
+            content=Manifest(size, depth, ids),
+            digest=digest,
+        )
         return {**value, "mtime": mtime, **about}
 
-    def _resume_overwrite(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int,
-                          version: int, mode: int) -> dict[str, Any]:
+    def _resume_overwrite(
+        self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int, version: int, mode: int
+    ) -> dict[str, Any]:
         partial = self._partials.get(principal.uid, parent, name)
         own = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
-        if partial is None or (self._settings.level >= RELEASE_0_5
-                               and not (own and own.hides_size and own.upload in (0, partial.begun))):
+        if partial is None or (
+            self._settings.level >= RELEASE_0_5 and not (own and own.hides_size and own.upload in (0, partial.begun))
+        ):
             raise Refuse(Code.CONFLICT, "the interrupted upload is gone; upload the whole file again")
         self.revoke(partial.upload)
         self._partials.take_over(principal.uid, parent, name, self._state.index)
-        value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode, is_partial=True,
-                             content=Manifest(partial.size, partial.depth, partial.ids))
+        value = self._insert(
+            command,
+            principal,
+            parent,
+            name,
+            file=file,
+            base=version,
+            mode=mode,
+            is_partial=True,
+            content=Manifest(partial.size, partial.depth, partial.ids),
+        )
         return {**value, "revoked": partial.upload} if partial.upload else value
 
     def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> dict[str, Any]:
@@ -238,29 +288,71 @@ class Uploads:
         mode = FILE_MODE if command.mode is None else command.mode & PERMISSION_BITS
         if partial is not None and not command.truncate and not is_exclusive:
             if self._settings.level >= RELEASE_0_5 and not self.attempts.take_over(
-                    principal.session, parent, name, partial.begun):
-                raise Refuse(Code.CONFLICT, "another client has replaced the interrupted upload; upload the whole file "
-                                            "again")
+                principal.session, parent, name, partial.begun
+            ):
+                raise Refuse(
+                    Code.CONFLICT, "another client has replaced the interrupted upload; upload the whole file again"
+                )
             if partial.upload:
                 self.revoke(partial.upload)
             self._partials.take_over(principal.uid, parent, name, self._state.index)
-            value = self._insert(command, principal, parent, name, mode=partial.mode, is_partial=True,
-                                 content=Manifest(partial.size, partial.depth, partial.ids))
+            value = self._insert(
+                command,
+                principal,
+                parent,
+                name,
+                mode=partial.mode,
+                is_partial=True,
+                content=Manifest(partial.size, partial.depth, partial.ids),
+            )
             return {**value, "revoked": partial.upload} if partial.upload else value
         if partial is not None:
             # The upload starts over. If the old prefix were kept, a later resume would join it to different content.
             self._partials.drop(principal.uid, parent, name)
         return self._insert(command, principal, parent, name, mode=mode, content=Manifest(0))
 
-    def _insert(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, *, mode: int,
-                content: Manifest, file: int = 0, base: int = 0, digest: str = "",
-                is_partial: bool = False) -> dict[str, Any]:
+    def _insert(
+        self,
+        command: BeginUpload,
+        principal: Principal,
+        parent: int,
+        name: bytes,
+        *,
+        mode: int,
+        content: Manifest,
+        file: int = 0,
+        base: int = 0,
+        digest: str = "",
+        is_partial: bool = False,
+    ) -> dict[str, Any]:
         upload = self._state.index
-        self.add(Upload(upload, principal.session, principal.uid, parent, name, file, base, int(command.truncate),
-                        int(command.create and command.exclusive), int(command.append), mode))
-        return {"upload": upload, "file": file, "version": base, "size": content.size, "depth": content.depth,
-                "ids": content.ids, "partial": is_partial, "digest": digest,
-                "placement": self._settings.placement, "mode": mode | S_IFREG}
+        self.add(
+            Upload(
+                upload,
+                principal.session,
+                principal.uid,
+                parent,
+                name,
+                file,
+                base,
+                int(command.truncate),
+                int(command.create and command.exclusive),
+                int(command.append),
+                mode,
+            )
+        )
+        return {
+            "upload": upload,
+            "file": file,
+            "version": base,
+            "size": content.size,
+            "depth": content.depth,
+            "ids": content.ids,
+            "partial": is_partial,
+            "digest": digest,
+            "placement": self._settings.placement,
+            "mode": mode | S_IFREG,
+        }
 
     def checkpoint(self, command: Checkpoint) -> dict[str, Any]:
         """Stores the durable prefix as the name's partial upload.
@@ -293,10 +385,16 @@ class Uploads:
         return {}
 
     def _is_latest_overwrite(self, upload: Upload) -> bool:
-        found = self.overwrites.get(upload.uid, upload.session, upload.file, upload.parent, upload.name,
-                                    self._state.stamp_ms)
-        return bool(upload.truncate and found is not None and found.hides_size and found.writer == upload.session
-                    and self._namespace.lookup(upload.parent, upload.name) == (upload.file, FILE))
+        found = self.overwrites.get(
+            upload.uid, upload.session, upload.file, upload.parent, upload.name, self._state.stamp_ms
+        )
+        return bool(
+            upload.truncate
+            and found is not None
+            and found.hides_size
+            and found.writer == upload.session
+            and self._namespace.lookup(upload.parent, upload.name) == (upload.file, FILE)
+        )
 
     def find(self, parent: int, name: bytes) -> tuple[int, int] | None:
         """Returns (inode, kind) of the entry that is published at an upload's name, or None. Raises Refuse(NOT_FOUND)
@@ -304,7 +402,9 @@ class Uploads:
         """
         row = self._state.db.execute(
             "SELECT d.inode, d.kind FROM inodes i LEFT JOIN dentries d ON d.parent = i.id AND d.name = ? "
-            "WHERE i.id = ?", (name, parent)).fetchone()
+            "WHERE i.id = ?",
+            (name, parent),
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")
         return None if row[0] is None else row
@@ -325,7 +425,8 @@ class Uploads:
     def end_session(self, principal: Principal, *, is_expired: bool = False) -> None:
         """Ends all uploads of a session. Their checkpoints remain as partial uploads."""
         rows = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)).fetchall()
+            f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)
+        ).fetchall()
         for upload in map(Upload._make, rows):
             self._end(upload, principal, keep=True)
             if self._settings.level >= RELEASE_0_5 and not upload.file and upload.base >= 0:
@@ -344,8 +445,10 @@ class Uploads:
         """
         row = self.live(upload, session)
         partial = self._partials.get(row.uid, row.parent, row.name)
-        is_reserved = self._settings.level >= RELEASE_0_4 and self._state.db.execute(
-            "SELECT 1 FROM reservations WHERE upload = ?", (upload,)).fetchone()
+        is_reserved = (
+            self._settings.level >= RELEASE_0_4
+            and self._state.db.execute("SELECT 1 FROM reservations WHERE upload = ?", (upload,)).fetchone()
+        )
         if is_reserved or (partial is not None and partial.upload == upload):
             self.abandon(upload)
 
@@ -358,10 +461,13 @@ class Uploads:
         """Detaches the uploads of a file that a rule is moving or deleting. Instead of overwriting that file, they will
         create a new one at its former name.
         """
-        for upload, in self._state.db.execute("SELECT id FROM uploads WHERE file = +? AND file > 0", [file]).fetchall():
+        for (upload,) in self._state.db.execute(
+            "SELECT id FROM uploads WHERE file = +? AND file > 0", [file]
+        ).fetchall():
             self._partials.release(upload)  # it has another name if the file was renamed
-        self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = +? AND file > 0",
-                               (parent, name, file))
+        self._state.db.execute(
+            "UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = +? AND file > 0", (parent, name, file)
+        )
 
     def revoke(self, upload: int) -> None:
         """Ends an upload whose content is to be discarded. The caller must deal with its partial upload."""
@@ -376,7 +482,9 @@ class Uploads:
         """Returns the IDs of the session's live uploads to a new name, or to the existing `file` if that is not 0."""
         rows = self._state.db.execute(
             "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ? AND base >= 0) OR "
-            "(file > 0 AND file = +?)) ORDER BY id", (session, parent, name, file))
+            "(file > 0 AND file = +?)) ORDER BY id",
+            (session, parent, name, file),
+        )
         return [row[0] for row in rows]
 
     def own_at(self, session: int, parent: int, name: bytes, file: int) -> list[int]:
@@ -385,15 +493,25 @@ class Uploads:
         An HTTPS session has none of those, because its requests are as independent of each other as separate sessions.
         """
         uploads = self.of_session_at(session, parent, name, file)
-        if uploads and self._settings.level >= WEB_ACCESS and self._state.db.execute(
-                "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, HTTPS)).fetchone():
+        if (
+            uploads
+            and self._settings.level >= WEB_ACCESS
+            and self._state.db.execute(
+                "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, HTTPS)
+            ).fetchone()
+        ):
             return []
         return uploads
 
     def _check_unwritten(self, parent: int, name: bytes) -> None:
         """Raises Refuse(EXISTS) if any session is writing a new file with this name."""
-        if self._state.db.execute("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? "
-                                  f"AND {self._reserves} LIMIT 1", (parent, name)).fetchone() is not None:
+        if (
+            self._state.db.execute(
+                f"SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND {self._reserves} LIMIT 1",
+                (parent, name),
+            ).fetchone()
+            is not None
+        ):
             raise Refuse(Code.EXISTS, f"{text_of(name)} is being written")
 
     @property
@@ -403,8 +521,12 @@ class Uploads:
 
     def check_settled(self, parent: int, name: bytes) -> None:
         """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""
-        if self._state.cache.may_have_rows["held"] and self._settings.level >= AUTOMATION and self._state.db.execute(
-                "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
+        if (
+            self._state.cache.may_have_rows["held"]
+            and self._settings.level >= AUTOMATION
+            and self._state.db.execute("SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone()
+            is not None
+        ):
             raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
 
     def check_not_pending(self, parent: int, name: bytes) -> None:
@@ -412,13 +534,20 @@ class Uploads:
         it, or Refuse(CONFLICT) if a pending file has.
         """
         self.check_settled(parent, name)
-        if self._settings.level >= ENCRYPTION and self._state.db.execute(
+        if (
+            self._settings.level >= ENCRYPTION
+            and self._state.db.execute(
                 "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 "
-                f"AND {self._reserves} LIMIT 1", (parent, name)).fetchone() is not None:
+                f"AND {self._reserves} LIMIT 1",
+                (parent, name),
+            ).fetchone()
+            is not None
+        ):
             raise Refuse(Code.EXISTS, f"{text_of(name)} was created exclusively by a session that is writing it")
 
-    def seen_at(self, user: str, session: int, path: Path, *, follow: bool = True,
-                among: Container[int] | None = None) -> int:
+    def seen_at(
+        self, user: str, session: int, path: Path, *, follow: bool = True, among: Container[int] | None = None
+    ) -> int:
         """Returns the ID of the session's most recent live upload to a path, or 0 if there is none.
 
         If `among` is given, only those uploads count. The session has either closed the others or not learned of them
@@ -428,8 +557,9 @@ class Uploads:
             resolved = self._namespace.find(user, path, follow=follow)
         except Refuse:
             return 0
-        ids = self.of_session_at(session, resolved.parent, resolved.name,
-                                 resolved.inode if resolved.kind == FILE else 0)
+        ids = self.of_session_at(
+            session, resolved.parent, resolved.name, resolved.inode if resolved.kind == FILE else 0
+        )
         return max((upload for upload in ids if among is None or upload in among), default=0)
 
     def seen_in(self, user: str, session: int, directory: Path) -> list[list[Any]]:
@@ -441,18 +571,24 @@ class Uploads:
         rows = self._state.db.execute(
             "SELECT name, id FROM uploads WHERE session = ?1 AND file = 0 AND parent = ?2 AND base >= 0 UNION ALL "
             "SELECT d.name, u.id FROM uploads u JOIN dentries d ON d.inode = u.file AND d.parent = ?2 "
-            "WHERE u.session = ?1 AND u.file > 0 ORDER BY 2, 1", (session, resolved.inode))
+            "WHERE u.session = ?1 AND u.file > 0 ORDER BY 2, 1",
+            (session, resolved.inode),
+        )
         return [list(row) for row in rows]
 
     def add_source(self, upload: int, inode: int, version: int, manifest: Manifest) -> None:
         """Records that the upload uses chunks of this version of a file. Raises Refuse(LIMIT)."""
         db = self._state.db
-        db.execute("INSERT OR IGNORE INTO sources VALUES (?,?,?,?,?,?)",
-                   (upload, inode, version, manifest.size, manifest.depth, manifest.ids))
+        db.execute(
+            "INSERT OR IGNORE INTO sources VALUES (?,?,?,?,?,?)",
+            (upload, inode, version, manifest.size, manifest.depth, manifest.ids),
+        )
         (count,) = db.execute("SELECT count(*) FROM sources WHERE upload = ?", (upload,)).fetchone()
         if count > MAX_SOURCES_PER_UPLOAD:
-            raise Refuse(Code.LIMIT, f"a file is put together from at most {MAX_SOURCES_PER_UPLOAD} others; "
-                                     "close it and append the rest")
+            raise Refuse(
+                Code.LIMIT,
+                f"a file is put together from at most {MAX_SOURCES_PER_UPLOAD} others; close it and append the rest",
+            )
 
     def sources(self) -> list[Manifest]:
         """Returns the manifests from which live uploads have copied. Their chunks are in use, published or not."""
@@ -461,14 +597,17 @@ class Uploads:
 
     def rebind(self, uploads: list[int], parent: int, name: bytes) -> None:
         """Binds uploads of a new file to the name to which that file was renamed."""
-        self._state.db.executemany("UPDATE uploads SET parent = ?, name = ? WHERE id = ? AND file = 0",
-                                   [(parent, name, upload) for upload in uploads])
+        self._state.db.executemany(
+            "UPDATE uploads SET parent = ?, name = ? WHERE id = ? AND file = 0",
+            [(parent, name, upload) for upload in uploads],
+        )
 
     def _end(self, upload: Upload, principal: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
         self._namespace.releases += 1
-        self.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=not keep,
-                              truncates=bool(upload.truncate))
+        self.overwrites.ended(
+            upload.uid, upload.session, upload.parent, upload.name, is_refused=not keep, truncates=bool(upload.truncate)
+        )
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
         size = self._partials.release(upload.id)
@@ -477,9 +616,15 @@ class Uploads:
         if not keep:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._audit.record(
-            "partial", user=principal.user, path=self._namespace.place(principal.user, upload.parent, upload.name).text,
-            member=principal.member, address=principal.address, session=principal.session, size=size,
-            outcome="kept" if keep else "dropped")
+            "partial",
+            user=principal.user,
+            path=self._namespace.place(principal.user, upload.parent, upload.name).text,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=size,
+            outcome="kept" if keep else "dropped",
+        )
 
     def add(self, upload: Upload) -> None:
         """Makes an upload live."""

@@ -32,9 +32,15 @@ class FsDomain:
     def __init__(self, context: Context, profiles: Profiles) -> None:
         state, settings, options, audit = context
         gate = RetentionGate(state, Policies(state, settings), audit)
-        self.namespace = namespace = Namespace(state, profiles, gate, FreshUploads(state, settings, options),
-                                               DirectoryLimits(state, settings, options, profiles.catalog),
-                                               Symlinks(state, profiles, options, gate), SentNames(state, settings))
+        self.namespace = namespace = Namespace(
+            state,
+            profiles,
+            gate,
+            FreshUploads(state, settings, options),
+            DirectoryLimits(state, settings, options, profiles.catalog),
+            Symlinks(state, profiles, options, gate),
+            SentNames(state, settings),
+        )
         self.browser = FileBrowser(state, namespace)
         self.blocked_symlinks = BlockedSymlinks(state, namespace)
         self.partials = Partials(state, namespace, audit)
@@ -48,5 +54,13 @@ class FsDomain:
         self.renaming = Renaming(state, namespace, self.uploads)
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
-        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures,
-                                self.reservations, self.renaming)
+        self.handlers = combine(
+            self.uploads,
+            self.opens,
+            self.publisher,
+            name_changes,
+            data_copies,
+            self.failures,
+            self.reservations,
+            self.renaming,
+        )

@@ -78,8 +78,11 @@ def fingerprint(certificate: bytes) -> str:
 def check_name(name: str, of: str) -> None:
     """Raises Refuse unless the name is valid. `of` is "gateway" or "pool"."""
     if not _NAME.fullmatch(name):
-        raise Refuse(Code.BAD_NAME, f"a {of}'s name must have 1 to 63 letters, digits, dots, hyphens or underscores, "
-                                    "and begin with a letter or digit")
+        raise Refuse(
+            Code.BAD_NAME,
+            f"a {of}'s name must have 1 to 63 letters, digits, dots, hyphens or underscores, "
+            "and begin with a letter or digit",
+        )
 
 
 class Gateways:
@@ -87,9 +90,14 @@ class Gateways:
 
     def __init__(self, context: Context) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self.handlers: Handlers = {GatewayAdd: self._add, GatewayEnroll: self._enroll, GatewayReset: self._reset,
-                                   GatewaySet: self._set, GatewayRemove: self._remove,
-                                   GatewayConfigure: self._configure}
+        self.handlers: Handlers = {
+            GatewayAdd: self._add,
+            GatewayEnroll: self._enroll,
+            GatewayReset: self._reset,
+            GatewaySet: self._set,
+            GatewayRemove: self._remove,
+            GatewayConfigure: self._configure,
+        }
 
     def all(self) -> list[Gateway]:
         """Returns all gateways, sorted by name."""
@@ -111,8 +119,9 @@ class Gateways:
         name = command.name
         check_name(name, "gateway")
         if self.get(name) is not None:
-            raise Refuse(Code.EXISTS, f"the gateway {name} already exists; for a new token, run raftmft gateway token "
-                                      f"{name}")
+            raise Refuse(
+                Code.EXISTS, f"the gateway {name} already exists; for a new token, run raftmft gateway token {name}"
+            )
         if len(self.all()) >= MAX_GATEWAYS:
             raise Refuse(Code.LIMIT, f"there are already {MAX_GATEWAYS} gateways; remove one first")
         address = self._free_address(command)
@@ -128,10 +137,19 @@ class Gateways:
 
     def _await_enrollment(self, host: str, port: int, command: GatewayAdd | GatewayReset) -> None:
         # The entry's own timestamp, because the state's time stands still after a clock was ahead.
-        self._state.db.execute(f"INSERT INTO gateways (name, {_ENROLLMENT}) VALUES (?1,?2,?3,?4,?5,x'',?6,?7) "
-                               f"ON CONFLICT (name) DO UPDATE SET ({_ENROLLMENT}) = (?2,?3,?4,?5,x'',?6,?7)",
-                               (command.name, host, port, command.member_certificate, command.sealed_member_key,
-                                command.token_hash, self._state.stamp_ms + TOKEN_LIFETIME_MS))
+        self._state.db.execute(
+            f"INSERT INTO gateways (name, {_ENROLLMENT}) VALUES (?1,?2,?3,?4,?5,x'',?6,?7) "
+            f"ON CONFLICT (name) DO UPDATE SET ({_ENROLLMENT}) = (?2,?3,?4,?5,x'',?6,?7)",
+            (
+                command.name,
+                host,
+                port,
+                command.member_certificate,
+                command.sealed_member_key,
+                command.token_hash,
+                self._state.stamp_ms + TOKEN_LIFETIME_MS,
+            ),
+        )
 
     def _enroll(self, command: GatewayEnroll) -> dict[str, Any]:
         gateway = self.require(command.name)
@@ -139,22 +157,35 @@ class Gateways:
             raise Refuse(Code.INVALID, f"a gateway's certificate must have 1 to {MAX_CERTIFICATE_BYTES} bytes")
         if gateway.certificate == command.certificate:
             return {}
-        problem = ("was already used by another host" if gateway.certificate else
-                   "is wrong or was replaced" if command.token_hash != gateway.token_hash else
-                   "has expired" if self._state.stamp_ms >= gateway.token_expires_ms else "")
+        problem = (
+            "was already used by another host"
+            if gateway.certificate
+            else "is wrong or was replaced"
+            if command.token_hash != gateway.token_hash
+            else "has expired"
+            if self._state.stamp_ms >= gateway.token_expires_ms
+            else ""
+        )
         if problem:
-            raise Refuse(Code.PERMISSION, f"the token of the gateway {gateway.name} {problem}; create a new one with "
-                                          f"raftmft gateway token {gateway.name}")
-        self._state.db.execute("UPDATE gateways SET certificate = ?, token_hash = x'', token_expires_ms = 0 "
-                               "WHERE name = ?", (command.certificate, gateway.name))
-        self._audit.admin(f"gateway enroll {gateway.name}: {gateway.address}, certificate "
-                          f"sha256:{fingerprint(command.certificate)}")
+            raise Refuse(
+                Code.PERMISSION,
+                f"the token of the gateway {gateway.name} {problem}; create a new one with "
+                f"raftmft gateway token {gateway.name}",
+            )
+        self._state.db.execute(
+            "UPDATE gateways SET certificate = ?, token_hash = x'', token_expires_ms = 0 WHERE name = ?",
+            (command.certificate, gateway.name),
+        )
+        self._audit.admin(
+            f"gateway enroll {gateway.name}: {gateway.address}, certificate sha256:{fingerprint(command.certificate)}"
+        )
         return {}
 
     def _set(self, command: GatewaySet) -> dict[str, Any]:
         gateway, address = self.require(command.name), self._free_address(command)
-        self._state.db.execute("UPDATE gateways SET host = ?, port = ? WHERE name = ?",
-                               (command.host, command.port, gateway.name))
+        self._state.db.execute(
+            "UPDATE gateways SET host = ?, port = ? WHERE name = ?", (command.host, command.port, gateway.name)
+        )
         self._audit.admin(f"gateway set {gateway.name}: {gateway.address} -> {address}", actor=command.actor)
         return {}
 
@@ -167,9 +198,11 @@ class Gateways:
         if command.pool not in (None, gateway.pool):
             changes.append(f"pool {gateway.pool or '(none)'} -> {command.pool or '(none)'}")
         if changes:
-            self._state.db.execute("UPDATE gateways SET requires_session_reuse = coalesce(?, requires_session_reuse), "
-                                   "pool = coalesce(?, pool) WHERE name = ?",
-                                   (command.requires_session_reuse, command.pool, gateway.name))
+            self._state.db.execute(
+                "UPDATE gateways SET requires_session_reuse = coalesce(?, requires_session_reuse), "
+                "pool = coalesce(?, pool) WHERE name = ?",
+                (command.requires_session_reuse, command.pool, gateway.name),
+            )
             self._audit.admin(f"gateway set {gateway.name}: {', '.join(changes)}", actor=command.actor)
         return {}
 
@@ -183,8 +216,11 @@ class Gateways:
         address = address_text(command.host, command.port)
         for other in self.all():
             if other.address == address and other.name != command.name:
-                raise Refuse(Code.CONFLICT, f"{address} is the address of the gateway {other.name}; each gateway needs "
-                                            "an address of its own, not one that several gateways share")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"{address} is the address of the gateway {other.name}; each gateway needs "
+                    "an address of its own, not one that several gateways share",
+                )
         return address
 
 

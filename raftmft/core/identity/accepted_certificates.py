@@ -39,10 +39,15 @@ def edited(terms: Fields, verb: str, certificate: str) -> Fields:
             raise Refuse(Code.NOT_FOUND, "the user has no such accepted certificate; see raftmft ftp client-cert list")
         return {ACCEPTED_CERTIFICATES: ",".join(ids), CERTIFICATES: ",".join(others or listed)}
     if len(ids) >= MAX_OF_USER:
-        raise Refuse(Code.LIMIT, f"a user can have {MAX_OF_USER} accepted certificates; remove an old one with "
-                                 "raftmft ftp client-cert remove")
-    return {ACCEPTED_CERTIFICATES: ",".join([*ids, certificate]),
-            CERTIFICATES: ",".join([*others, fingerprint]) if listed else ""}
+        raise Refuse(
+            Code.LIMIT,
+            f"a user can have {MAX_OF_USER} accepted certificates; remove an old one with "
+            "raftmft ftp client-cert remove",
+        )
+    return {
+        ACCEPTED_CERTIFICATES: ",".join([*ids, certificate]),
+        CERTIFICATES: ",".join([*others, fingerprint]) if listed else "",
+    }
 
 
 def _items(terms: Fields, field: str) -> list[str]:

@@ -43,34 +43,55 @@ class AccountNames:
 
     def periods(self, name: str) -> list[Period]:
         """Returns the periods of the account that has this name now, oldest first, or [] if there is none."""
-        rows = self._rows(f"SELECT name, since, {_UNTIL} FROM account_names a WHERE account = (SELECT account FROM "
-                          "account_names WHERE name = ? AND NOT ended) ORDER BY since", name)
+        rows = self._rows(
+            f"SELECT name, since, {_UNTIL} FROM account_names a WHERE account = (SELECT account FROM "
+            "account_names WHERE name = ? AND NOT ended) ORDER BY since",
+            name,
+        )
         if not rows and self._state.db.execute("SELECT 1 FROM users WHERE name = ?", (name,)).fetchone():
             return [Period(name)]
         return list(map(Period._make, rows))
 
     def former(self, name: str) -> list[FormerName]:
         """Returns the other names of the account that has this name now, each once, newest first."""
-        return list(map(FormerName._make, self._rows(
-            "SELECT name, max(ended), ended_ms FROM account_names WHERE name != ?1 AND account = (SELECT account FROM "
-            "account_names WHERE name = ?1 AND NOT ended) GROUP BY name ORDER BY 2 DESC", name)))
+        return list(
+            map(
+                FormerName._make,
+                self._rows(
+                    "SELECT name, max(ended), ended_ms FROM account_names WHERE name != ?1 AND account = (SELECT account FROM "
+                    "account_names WHERE name = ?1 AND NOT ended) GROUP BY name ORDER BY 2 DESC",
+                    name,
+                ),
+            )
+        )
 
     def former_of_all(self, names: list[str]) -> list[tuple[str, str]]:
         """Returns (current name, former name) for many users."""
         return self._rows(
             "SELECT DISTINCT a.name, b.name FROM json_each(?) CROSS JOIN account_names a ON a.name = value CROSS JOIN "
-            "account_names b USING (account) WHERE NOT a.ended AND b.name != a.name", json.dumps(names))
+            "account_names b USING (account) WHERE NOT a.ended AND b.name != a.name",
+            json.dumps(names),
+        )
 
     def renames(self) -> list[tuple[str, int, str]]:
         """Returns (former name, account, latest name) for all renamed accounts, including removed ones."""
-        return self._rows(f"SELECT DISTINCT name, account, {_LATEST} AS latest FROM account_names a "
-                          "WHERE ended AND name != latest")
+        return self._rows(
+            f"SELECT DISTINCT name, account, {_LATEST} AS latest FROM account_names a WHERE ended AND name != latest"
+        )
 
     def holders(self, name: str) -> list[str]:
         """Returns a name, followed by the current names of the other existing accounts that have had it."""
-        return [name, *(other for other, in self._rows(
-            "SELECT DISTINCT b.name FROM account_names a CROSS JOIN account_names b USING (account) "
-            "WHERE a.name = ?1 AND NOT b.ended AND b.name != ?1", name))]
+        return [
+            name,
+            *(
+                other
+                for (other,) in self._rows(
+                    "SELECT DISTINCT b.name FROM account_names a CROSS JOIN account_names b USING (account) "
+                    "WHERE a.name = ?1 AND NOT b.ended AND b.name != ?1",
+                    name,
+                )
+            ),
+        ]
 
     def name_of(self, account: int) -> str | None:
         """Returns the current name of an account, or None if it was removed or has no row."""
@@ -82,8 +103,9 @@ class AccountNames:
 
         A name that has no rows is returned unchanged, whether or not it is a user's.
         """
-        for account, in self._rows("SELECT account FROM account_names WHERE name = ? AND since <= ? "
-                                   "ORDER BY since DESC LIMIT 1", name, index):
+        for (account,) in self._rows(
+            "SELECT account FROM account_names WHERE name = ? AND since <= ? ORDER BY since DESC LIMIT 1", name, index
+        ):
             return self.name_of(account)
         return None if self._rows("SELECT 1 FROM account_names WHERE name = ? LIMIT 1", name) else name
 
@@ -94,9 +116,14 @@ class AccountNames:
 
     def renamed_away(self, name: str) -> dict[Period, str]:
         """Returns the periods of a name that are listed under another, with that name, oldest first."""
-        return {Period(name, since, until): latest for since, until, latest in self._rows(
-            f"SELECT since, {_UNTIL}, {_LATEST} AS latest FROM account_names a WHERE name = ? AND latest != name "
-            "ORDER BY since", name)}
+        return {
+            Period(name, since, until): latest
+            for since, until, latest in self._rows(
+                f"SELECT since, {_UNTIL}, {_LATEST} AS latest FROM account_names a WHERE name = ? AND latest != name "
+                "ORDER BY since",
+                name,
+            )
+        }
 
     def omitted(self, name: str) -> list[Period]:
         """Returns the periods of a name that a filter for it omits. There are none while nobody has the name."""
@@ -105,8 +132,11 @@ class AccountNames:
     def selected(self, name: str, narrowed: Callable[[Period], Period] = lambda period: period) -> list[Period]:
         """Returns the periods that a filter for a name selects. `narrowed` may correct those of renamed accounts."""
         bounds = [0, *(index for one in map(narrowed, self.omitted(name)) for index in (one.since, one.until)), END]
-        former = self._rows(f"SELECT name, since, {_UNTIL} FROM account_names a WHERE name != ?1 AND account IN "
-                            f"(SELECT account FROM account_names WHERE name = ?1) AND {_LATEST} = ?1", name)
+        former = self._rows(
+            f"SELECT name, since, {_UNTIL} FROM account_names a WHERE name != ?1 AND account IN "
+            f"(SELECT account FROM account_names WHERE name = ?1) AND {_LATEST} = ?1",
+            name,
+        )
         own = [Period(name, *pair) for pair in zip(bounds[::2], bounds[1::2], strict=True) if pair[0] < pair[1]]
         return own + [narrowed(Period(*row)) for row in former]
 
@@ -114,20 +144,36 @@ class AccountNames:
         """Returns (current name, former name) for the former names that contain a text."""
         return self._rows(
             "SELECT DISTINCT b.name, a.name FROM account_names a CROSS JOIN account_names b USING (account) WHERE "
-            "a.ended AND instr(lower(a.name), lower(?)) AND NOT b.ended AND a.name != b.name LIMIT ?", text, limit)
+            "a.ended AND instr(lower(a.name), lower(?)) AND NOT b.ended AND a.name != b.name LIMIT ?",
+            text,
+            limit,
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def added(self, uid: int, name: str) -> None:
         """Begins a period. If the same entry has freed the name, its records still belong to the previous holder."""
-        self._rows("INSERT OR REPLACE INTO account_names SELECT ?1, ?2 + EXISTS (SELECT 1 FROM account_names WHERE "
-                   "name = ?1 AND ended = ?2), ?3, 0, 0", name, self._state.index, self._account(uid))
+        self._rows(
+            "INSERT OR REPLACE INTO account_names SELECT ?1, ?2 + EXISTS (SELECT 1 FROM account_names WHERE "
+            "name = ?1 AND ended = ?2), ?3, 0, 0",
+            name,
+            self._state.index,
+            self._account(uid),
+        )
 
     def removed(self, uid: int, name: str) -> None:
         """Records that a user gives up a name."""
-        self._rows("INSERT INTO account_names SELECT ?1, 0, ?2, 0, 0 WHERE NOT EXISTS "
-                   "(SELECT 1 FROM account_names WHERE name = ?1)", name, self._account(uid))
-        self._rows("UPDATE account_names SET ended = ?, ended_ms = ? WHERE name = ? AND NOT ended",
-                   self._state.index, self._state.now_ms, name)
+        self._rows(
+            "INSERT INTO account_names SELECT ?1, 0, ?2, 0, 0 WHERE NOT EXISTS "
+            "(SELECT 1 FROM account_names WHERE name = ?1)",
+            name,
+            self._account(uid),
+        )
+        self._rows(
+            "UPDATE account_names SET ended = ?, ended_ms = ? WHERE name = ? AND NOT ended",
+            self._state.index,
+            self._state.now_ms,
+            name,
+        )
 
     def renamed(self, uid: int, old: str, new: str) -> None:
         """Records a rename. The caller writes the `admin` record, whose target is `UserRenamed(old, new).text`."""

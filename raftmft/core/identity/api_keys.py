@@ -30,8 +30,10 @@ MAX_EXPIRY_MS = 253_402_300_799_999
 EXPIRED = "the API key has expired"
 _MANAGING_KINDS = ("", "sign-in")
 """The sources of the sessions that may manage keys. A stolen key must not be able to create its own replacement."""
-_SELECT = ("SELECT k.id, u.name, k.name, k.secret_hash, k.created_ms, k.created_by, k.expires_ms, k.used_ms "
-           "FROM api_keys k JOIN users u USING (uid)")
+_SELECT = (
+    "SELECT k.id, u.name, k.name, k.secret_hash, k.created_ms, k.created_by, k.expires_ms, k.used_ms "
+    "FROM api_keys k JOIN users u USING (uid)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +60,12 @@ class ApiKeys:
     def __init__(self, state: State, settings: Settings, sessions: Sessions, audit: AuditWriter) -> None:
         self._state, self._settings, self._sessions, self._audit = state, settings, sessions, audit
         sessions.source_checks[SOURCE_KIND] = self._use
-        self.handlers: Handlers = {ApiKeyAdd: self.add, ApiKeyRevoke: self.revoke, OwnApiKeyAdd: self.add_own,
-                                   OwnApiKeyRevoke: self.revoke_own}
+        self.handlers: Handlers = {
+            ApiKeyAdd: self.add,
+            ApiKeyRevoke: self.revoke,
+            OwnApiKeyAdd: self.add_own,
+            OwnApiKeyRevoke: self.revoke_own,
+        }
 
     def get(self, key: int) -> ApiKeyRow | None:
         """Returns the key with this id, or None."""
@@ -76,8 +82,9 @@ class ApiKeys:
     def _rows(self, condition: str, value: object) -> list[ApiKeyRow]:
         if self._settings.level < WEB_ACCESS:
             return []
-        return [ApiKeyRow(*row) for row in self._state.db.execute(
-            f"{_SELECT} WHERE {condition} ORDER BY k.id", (value,))]
+        return [
+            ApiKeyRow(*row) for row in self._state.db.execute(f"{_SELECT} WHERE {condition} ORDER BY k.id", (value,))
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: ApiKeyAdd) -> dict[str, Any]:
@@ -130,7 +137,8 @@ class ApiKeys:
     def _manager(self, session: int) -> Principal:
         who = reader(self._state, session)
         protocol, source = self._state.db.execute(
-            "SELECT protocol, source FROM sessions WHERE id = ?", (session,)).fetchone()
+            "SELECT protocol, source FROM sessions WHERE id = ?", (session,)
+        ).fetchone()
         if protocol != HTTPS or source.partition(":")[0] not in _MANAGING_KINDS:
             raise Refuse(Code.PERMISSION, "an API key cannot manage API keys; use a password or the web client")
         return who
@@ -146,8 +154,11 @@ class ApiKeys:
         state, uid, name, keys = self._state, self._uid_of(user), command.key_name, self.of_user(user)
         # Not `isprintable`, whose answer depends on the Unicode version of each member's Python.
         if not re.fullmatch(rf"(?! )[^\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]{{1,{MAX_NAME_CHARS}}}(?<! )", name):
-            raise Refuse(Code.BAD_NAME, f"the name of an API key must have 1 to {MAX_NAME_CHARS} characters, without "
-                                        "control characters or spaces at its ends")
+            raise Refuse(
+                Code.BAD_NAME,
+                f"the name of an API key must have 1 to {MAX_NAME_CHARS} characters, without "
+                "control characters or spaces at its ends",
+            )
         if not re.fullmatch("[0-9a-f]{64}", command.secret_hash):
             raise Refuse(Code.INVALID, "the hash of an API key must have 64 hex digits")
         if command.expires_ms and not state.access_ms < command.expires_ms <= MAX_EXPIRY_MS:
@@ -156,8 +167,10 @@ class ApiKeys:
             raise Refuse(Code.EXISTS, f"an API key named '{name}' already exists; revoke it or choose another name")
         if len(keys) >= MAX_API_KEYS:
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_API_KEYS} API keys; revoke one first")
-        state.db.execute("INSERT INTO api_keys VALUES (?,?,?,?,?,?,?,0)",
-                         (state.index, uid, name, command.secret_hash, state.access_ms, creator, command.expires_ms))
+        state.db.execute(
+            "INSERT INTO api_keys VALUES (?,?,?,?,?,?,?,0)",
+            (state.index, uid, name, command.secret_hash, state.access_ms, creator, command.expires_ms),
+        )
         return f"user api-key create {user} {state.index} ({name})"
 
     def _delete(self, user: str, key_id: int) -> str:
@@ -173,5 +186,11 @@ class ApiKeys:
         return {"sessions": self._sessions.end_by_source(f"{SOURCE_KIND}:{key}", "API key revoked")}
 
     def _record_own(self, who: Principal, what: str) -> None:
-        self._audit.record("admin", user=who.user, target=f"{what}, by the user", member=who.member,
-                           address=who.address, session=who.session)
+        self._audit.record(
+            "admin",
+            user=who.user,
+            target=f"{what}, by the user",
+            member=who.member,
+            address=who.address,
+            session=who.session,
+        )

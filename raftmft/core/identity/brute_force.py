@@ -74,20 +74,37 @@ class BruteForceProtection:
 
     def attempts(self, limit: int) -> list[tuple[str, str, int, int]]:
         """Returns (network, user, count, until_ms), highest count first. The network is "" after it was banned."""
-        return self._rows("SELECT * FROM guesses WHERE until_ms > ? ORDER BY count DESC, network, user LIMIT ?",
-                          self._state.access_ms, limit)
+        return self._rows(
+            "SELECT * FROM guesses WHERE until_ms > ? ORDER BY count DESC, network, user LIMIT ?",
+            self._state.access_ms,
+            limit,
+        )
 
     def repeats(self, limit: int) -> list[tuple[str, str, int, int]]:
         """Returns (network, user, repetitions, time of the last one), most recent first."""
-        return [] if self._catalog.level < RELEASE_0_5 else self._rows(
-            "SELECT network, user, sum(repeats), max(until_ms) - ? FROM wrong_secrets WHERE repeats AND until_ms > ? "
-            "GROUP BY network, user ORDER BY 4 DESC, 1, 2 LIMIT ?", SECRET_KEPT_MS, self._state.access_ms, limit)
+        return (
+            []
+            if self._catalog.level < RELEASE_0_5
+            else self._rows(
+                "SELECT network, user, sum(repeats), max(until_ms) - ? FROM wrong_secrets WHERE repeats AND until_ms > ? "
+                "GROUP BY network, user ORDER BY 4 DESC, 1, 2 LIMIT ?",
+                SECRET_KEPT_MS,
+                self._state.access_ms,
+                limit,
+            )
+        )
 
     def is_repeated(self, address: str, user: str, fingerprint: bytes) -> bool:
         """Returns whether a failure with this fingerprint has been counted already."""
-        return bool(fingerprint and self._rows(
-            "SELECT 1 FROM wrong_secrets WHERE network = ? AND user = ? AND fingerprint = ? AND until_ms > ?",
-            *self._pair(address, user), fingerprint, self._state.access_ms))
+        return bool(
+            fingerprint
+            and self._rows(
+                "SELECT 1 FROM wrong_secrets WHERE network = ? AND user = ? AND fingerprint = ? AND until_ms > ?",
+                *self._pair(address, user),
+                fingerprint,
+                self._state.access_ms,
+            )
+        )
 
     def _pair(self, address: str, user: str) -> tuple[str, str]:
         """A link also limits the attempts of exempt addresses, so those have fingerprints too."""
@@ -121,12 +138,21 @@ class BruteForceProtection:
         return is_new
 
     def _remember(self, pair: tuple[str, str], fingerprint: bytes, repeats: int) -> None:
-        self._rows("INSERT INTO wrong_secrets VALUES (?1,?2,?3,?4,?5) ON CONFLICT (network, user, fingerprint) "
-                   "DO UPDATE SET repeats = repeats + ?4, until_ms = ?5",
-                   *pair, fingerprint, repeats, self._state.access_ms + SECRET_KEPT_MS)
-        self._rows("DELETE FROM wrong_secrets WHERE network = ?1 AND user = ?2 AND fingerprint IN (SELECT fingerprint "
-                   "FROM wrong_secrets WHERE network = ?1 AND user = ?2 ORDER BY until_ms DESC, fingerprint "
-                   "LIMIT -1 OFFSET ?3)", *pair, MAX_SECRETS)
+        self._rows(
+            "INSERT INTO wrong_secrets VALUES (?1,?2,?3,?4,?5) ON CONFLICT (network, user, fingerprint) "
+            "DO UPDATE SET repeats = repeats + ?4, until_ms = ?5",
+            *pair,
+            fingerprint,
+            repeats,
+            self._state.access_ms + SECRET_KEPT_MS,
+        )
+        self._rows(
+            "DELETE FROM wrong_secrets WHERE network = ?1 AND user = ?2 AND fingerprint IN (SELECT fingerprint "
+            "FROM wrong_secrets WHERE network = ?1 AND user = ?2 ORDER BY until_ms DESC, fingerprint "
+            "LIMIT -1 OFFSET ?3)",
+            *pair,
+            MAX_SECRETS,
+        )
 
     def forgive(self, address: str, user: str) -> None:
         """Clears the failures of this address and user after a successful login."""
@@ -137,9 +163,10 @@ class BruteForceProtection:
         """Applies ConfigSet. If it changes the exempt networks, automatic bans that overlap them are lifted."""
         value = self._options.set(command)
         if command.key in (ALWAYS_KEY, HTTPS_PROXIES_KEY):
-            for network, in self._state.db.execute(
-                    "SELECT network FROM bans WHERE actor = ? AND (until_ms = 0 OR until_ms > ?) ORDER BY network",
-                    (ACTOR, self._state.access_ms)).fetchall():
+            for (network,) in self._state.db.execute(
+                "SELECT network FROM bans WHERE actor = ? AND (until_ms = 0 OR until_ms > ?) ORDER BY network",
+                (ACTOR, self._state.access_ms),
+            ).fetchall():
                 if any(map(parse_network(network).overlaps, self._options.get(command.key))):
                     self._bans.remove(BanRemove(network, command.actor))
         return value
@@ -150,18 +177,26 @@ class BruteForceProtection:
         for table in ("guesses", "offenders", *(["wrong_secrets"] if self._catalog.level >= RELEASE_0_5 else [])):
             db.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (self._state.access_ms,))
             if (over := db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] - MAX_ROWS) > 0:
-                db.execute(f"DELETE FROM {table} WHERE until_ms <= "
-                           f"(SELECT until_ms FROM {table} ORDER BY until_ms LIMIT 1 OFFSET ?)", (over - 1,))
+                db.execute(
+                    f"DELETE FROM {table} WHERE until_ms <= "
+                    f"(SELECT until_ms FROM {table} ORDER BY until_ms LIMIT 1 OFFSET ?)",
+                    (over - 1,),
+                )
         return False
 
     def _count(self, column: str, value: str, now_ms: int) -> int:
-        return sum(count or 0 for count, in self._rows(
-            f"SELECT sum(count) FROM guesses WHERE {column} = ? AND until_ms > ?", value, now_ms))
+        return sum(
+            count or 0
+            for (count,) in self._rows(
+                f"SELECT sum(count) FROM guesses WHERE {column} = ? AND until_ms > ?", value, now_ms
+            )
+        )
 
     def _add(self, network: str, user: str, count: int) -> None:
         self._state.db.execute(
             "INSERT INTO guesses VALUES (?1,?2,?3,?4) ON CONFLICT (network, user) DO UPDATE SET count = count + ?3",
-            (network, user, count, self._state.access_ms + 1000 * self._options.get(WINDOW_KEY)))
+            (network, user, count, self._state.access_ms + 1000 * self._options.get(WINDOW_KEY)),
+        )
 
     def _ban(self, network: str, count: int) -> None:
         db = self._state.db
@@ -171,7 +206,7 @@ class BruteForceProtection:
             return  # the other half is reserved for manual bans; the delays still apply
         if self._rows("SELECT count(*) FROM bans WHERE actor = ?", ACTOR)[0][0] >= MAX_AUTOMATIC_BANS:
             return
-        before = sum(bans for bans, in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
+        before = sum(bans for (bans,) in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
         until_ms = self._state.access_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
         self._bans.add(BanAdd(network, until_ms, f"{count} wrong attempts to log in", ACTOR))
         self.known.note_ban(network)

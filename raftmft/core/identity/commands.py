@@ -302,6 +302,7 @@ class TreeRestored(Command):
     actor: str = ""
 
 
-SESSION_COMMANDS: frozenset[type[Command]] = frozenset({
-    Login, ClientLogin, ProtocolLogin, VisitorLogin, FtpLogin, SessionClient, Logout})
+SESSION_COMMANDS: frozenset[type[Command]] = frozenset(
+    {Login, ClientLogin, ProtocolLogin, VisitorLogin, FtpLogin, SessionClient, Logout}
+)
 """The commands with which a member begins and ends its own sessions. No other member has to act on them."""

@@ -53,9 +53,19 @@ _OF_ACCOUNT = {*COLUMNS, "keys"}
 class ConfigChanges:
     """Applies Arrange and PasswordChange. Changes of options are passed to `set_option`, the ConfigSet handler."""
 
-    def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
-                 removal: TreeRemoval, options: Options, set_option: Callable[[ConfigSet], dict[str, Any]],
-                 audit: AuditWriter, default_trash: DefaultTrash) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        users: Users,
+        managers: Managers,
+        staging: Staging,
+        removal: TreeRemoval,
+        options: Options,
+        set_option: Callable[[ConfigSet], dict[str, Any]],
+        audit: AuditWriter,
+        default_trash: DefaultTrash,
+    ) -> None:
         self._options, self._default_trash = options, default_trash
         self._state, self._namespace, self._users, self._managers = state, namespace, users, managers
         self._staging, self._set_option, self._audit = staging, set_option, audit
@@ -92,8 +102,11 @@ class ConfigChanges:
             return 0
         tree = self._namespace.tree_of(self._root(change.kind, change.name))
         policy = self._namespace.gate.policies.get(tree)
-        return (self._catalog.stored(change.kind, change.name)[0] + self._namespace.directories.count(tree)
-                + (policy.kept_files if policy else 0))
+        return (
+            self._catalog.stored(change.kind, change.name)[0]
+            + self._namespace.directories.count(tree)
+            + (policy.kept_files if policy else 0)
+        )
 
     def empty(self, change: Change, actor: str) -> tuple[bool, list[int]]:
         """Runs one step of emptying the tree that `change` will remove, after the same checks as for the removal.
@@ -114,8 +127,11 @@ class ConfigChanges:
         self._namespace.profiles.forget()
         # Each step is audited, because a concurrent change can stop the removal before its final record is written.
         files, is_empty = self._catalog.stored(kind, name)[0], self._removal.step(root)
-        self._audit.admin(f"{kind} remove {name} in progress: access is revoked, {self._catalog.stored(kind, name)[0]} "
-                          f"of {counted(files, 'file')} are left", actor=actor)
+        self._audit.admin(
+            f"{kind} remove {name} in progress: access is revoked, {self._catalog.stored(kind, name)[0]} "
+            f"of {counted(files, 'file')} are left",
+            actor=actor,
+        )
         return is_empty, sessions
 
     def change_password(self, command: PasswordChange) -> dict[str, Any]:
@@ -124,8 +140,12 @@ class ConfigChanges:
         if user is None or user.credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
         self.set_own(user.name, {"password_hash": command.password_hash, "must_change_password": False})
-        self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, at login",
-                           address=clipped(command.address))
+        self._audit.record(
+            "admin",
+            user=user.name,
+            target=f"user set {user.name}: password, at login",
+            address=clipped(command.address),
+        )
         return {"credential": user.credential + 1}
 
     def set_own(self, name: str, fields: Fields) -> list[int]:
@@ -177,8 +197,9 @@ class ConfigChanges:
         if kind == USER:
             self._users.add_bare(name)
         elif kind == FOLDER:
-            self._state.db.execute("INSERT INTO folders VALUES (?,?,0,0,0)",
-                                   (self._namespace.add_root(is_home=False), name))
+            self._state.db.execute(
+                "INSERT INTO folders VALUES (?,?,0,0,0)", (self._namespace.add_root(is_home=False), name)
+            )
 
     def _edited(self, change: Change) -> Fields:
         """Returns the list of groups, grants or certificates that results from adding or removing one of them."""
@@ -221,8 +242,9 @@ class ConfigChanges:
         if rest or kind != USER:
             terms = rest if is_new else self._catalog.terms(kind, name) | rest
             non_default = {field: value for field, value in terms.items() if value != DEFAULTS[kind].get(field)}
-            db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)",
-                       (kind, name, json.dumps(non_default, sort_keys=True)))
+            db.execute(
+                "INSERT OR REPLACE INTO terms VALUES (?,?,?)", (kind, name, json.dumps(non_default, sort_keys=True))
+            )
         if kind == GROUP:
             self._managers.index(name)
         self._apply_defaults(kind, name, fields, is_new=is_new)
@@ -234,7 +256,8 @@ class ConfigChanges:
         elif kind in (USER, FOLDER) and (is_new or "groups" in fields):
             self._default_trash.update(kind, name)
         may_require_factor = kind in (USER, GROUP) and (
-            "groups" in fields or fields.get(TOTP_REQUIRED) or fields.get(TOTP_EXEMPT) is False)
+            "groups" in fields or fields.get(TOTP_REQUIRED) or fields.get(TOTP_EXEMPT) is False
+        )
         if may_require_factor and not is_new and self._catalog.level >= RELEASE_0_4:
             self._ended += self.sign_out_unenrolled(kind, name)
 
@@ -249,8 +272,10 @@ class ConfigChanges:
         for grant in grants:
             self._catalog.require(FOLDER, grant["folder"])
             columns = [column for column in (*GRANT, SUBDIRECTORY) if column in grant]
-            self._state.db.execute(f"INSERT INTO grants (kind, name, {', '.join(columns)}) "
-                                   f"VALUES (?,?{',?' * len(columns)})", (kind, name, *map(grant.get, columns)))
+            self._state.db.execute(
+                f"INSERT INTO grants (kind, name, {', '.join(columns)}) VALUES (?,?{',?' * len(columns)})",
+                (kind, name, *map(grant.get, columns)),
+            )
 
     def _root(self, kind: str, name: str) -> int:
         query = "SELECT home FROM users WHERE name = ?" if kind == USER else "SELECT id FROM folders WHERE name = ?"
@@ -294,5 +319,7 @@ class ConfigChanges:
 def not_empty(kind: str, name: str, files: int, noun: str = "file", *, may_be_more: bool = False) -> str:
     """Returns the error message for a removal that would also delete files."""
     amount = f"{'at least ' if may_be_more else ''}{counted(files, noun)}"
-    return (f"the {kind} {name} has {amount}; to remove it all the same: raftmft {kind} remove "
-            f"{name}{' --force' if kind == FOLDER else ''}")
+    return (
+        f"the {kind} {name} has {amount}; to remove it all the same: raftmft {kind} remove "
+        f"{name}{' --force' if kind == FOLDER else ''}"
+    )

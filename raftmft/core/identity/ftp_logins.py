@@ -25,8 +25,9 @@ NO_USAGE = "client certificate without clientAuth usage: "
 
 def needs_certificate(options: Options, profile: Profile) -> bool:
     """Returns whether FTPS requires a client certificate from the user."""
-    return bool(profile.own.get(CERTIFICATES) or profile.each(CERTIFICATE_REQUIRED)
-                or options.get(FTP_CERTIFICATES_KEY) == ON)
+    return bool(
+        profile.own.get(CERTIFICATES) or profile.each(CERTIFICATE_REQUIRED) or options.get(FTP_CERTIFICATES_KEY) == ON
+    )
 
 
 def effective_transport(options: Options, profile: Profile, transport: FtpTransport) -> FtpTransport:

@@ -29,7 +29,8 @@ def digest_of(value: Any) -> str:
 def origin_of(catalog: Catalog, kind: str, name: str) -> int:
     """Returns the ID that distinguishes a user or folder from an earlier one of the same name, and otherwise 0."""
     rows = kind in _TREES and catalog.rows(
-        f"SELECT coalesce(origin, tree) FROM ({_TREES[kind]}) LEFT JOIN restored_trees USING (tree)", name)
+        f"SELECT coalesce(origin, tree) FROM ({_TREES[kind]}) LEFT JOIN restored_trees USING (tree)", name
+    )
     return int(rows[0][0]) if rows else 0
 
 
@@ -49,6 +50,11 @@ def apply_import(catalog: Catalog, change: Change, apply: Callable[[Change], Non
         apply(Change("set", kind, name, parts["set"]))
     origin, record = origin_of(catalog, kind, name), json.dumps(parts["record"], separators=(",", ":"))
     # A row under a former name says what the source calls a renamed user.
-    catalog.rows("UPDATE imported_accounts SET record = ?1 WHERE kind = ?2 AND origin = ?3 AND name IN "
-                 "(SELECT name FROM account_names WHERE account = ?3)", record, kind, origin)
+    catalog.rows(
+        "UPDATE imported_accounts SET record = ?1 WHERE kind = ?2 AND origin = ?3 AND name IN "
+        "(SELECT name FROM account_names WHERE account = ?3)",
+        record,
+        kind,
+        origin,
+    )
     catalog.rows("INSERT OR REPLACE INTO imported_accounts VALUES (?,?,?,?)", kind, name, origin, record)

@@ -12,9 +12,11 @@ from raftmft.core.command import EXPECTED_FILES, PULL_JOBS, RELEASE_0_5
 from raftmft.core.state import State
 
 LONG_SESSION_MS = 60_000
-_USES = {EXPECTED_FILES: "SELECT uid FROM last_logins WHERE time_ms >= ?1",
-         PULL_JOBS: "SELECT uid FROM pull_jobs WHERE max(succeeded_ms, taken_ms) >= ?1",
-         RELEASE_0_5: "SELECT uid FROM last_uses WHERE time_ms >= ?1"}
+_USES = {
+    EXPECTED_FILES: "SELECT uid FROM last_logins WHERE time_ms >= ?1",
+    PULL_JOBS: "SELECT uid FROM pull_jobs WHERE max(succeeded_ms, taken_ms) >= ?1",
+    RELEASE_0_5: "SELECT uid FROM last_uses WHERE time_ms >= ?1",
+}
 
 
 def delete_session(state: State, level: int, session: int) -> None:
@@ -23,11 +25,14 @@ def delete_session(state: State, level: int, session: int) -> None:
     Every member applies every logout, so the ordinary case takes a single statement.
     """
     if level >= RELEASE_0_5:
-        if state.db.execute("DELETE FROM sessions WHERE id = ? AND source = '' AND started_ms >= ?",
-                            (session, state.now_ms - LONG_SESSION_MS)).rowcount:
+        if state.db.execute(
+            "DELETE FROM sessions WHERE id = ? AND source = '' AND started_ms >= ?",
+            (session, state.now_ms - LONG_SESSION_MS),
+        ).rowcount:
             return
-        state.db.execute("INSERT OR REPLACE INTO last_uses SELECT uid, ? FROM sessions WHERE id = ?",
-                         (state.now_ms, session))
+        state.db.execute(
+            "INSERT OR REPLACE INTO last_uses SELECT uid, ? FROM sessions WHERE id = ?", (state.now_ms, session)
+        )
     state.db.execute("DELETE FROM sessions WHERE id = ?", (session,))
 
 
@@ -37,6 +42,11 @@ def unused_since(db: sqlite3.Connection, level: int, since_ms: int) -> set[str]:
     A home gets its access time when the account is created, and only a client of that account can change it.
     """
     used = ["SELECT uid FROM sessions", *(query for needed, query in _USES.items() if level >= needed)]
-    return {name for name, in db.execute(
-        f"SELECT name FROM users WHERE uid NOT IN ({' UNION '.join(used)}) AND (uid IN (SELECT uid FROM last_logins) "
-        "OR (SELECT atime FROM inodes WHERE id = home) < ?1 / 1000)", (since_ms,))}
+    return {
+        name
+        for (name,) in db.execute(
+            f"SELECT name FROM users WHERE uid NOT IN ({' UNION '.join(used)}) AND (uid IN (SELECT uid FROM last_logins) "
+            "OR (SELECT atime FROM inodes WHERE id = home) < ?1 / 1000)",
+            (since_ms,),
+        )
+    }

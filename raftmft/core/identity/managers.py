@@ -39,9 +39,12 @@ from raftmft.core.state import Refuse, State
 
 _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
 """For each kind of actor: its prefix in commands, the table with its role, and its prefix in a group's managers."""
-_OF_OPERATORS = {ACCEPTED_CERTIFICATES: "the accepted client certificates",
-                 TOTP_EXEMPT: "an exemption from the second factor", SELF_SERVICE_OFF: "whether self-service is off",
-                 REUSE_EXEMPT: "an exemption from TLS session reuse"}
+_OF_OPERATORS = {
+    ACCEPTED_CERTIFICATES: "the accepted client certificates",
+    TOTP_EXEMPT: "an exemption from the second factor",
+    SELF_SERVICE_OFF: "whether self-service is off",
+    REUSE_EXEMPT: "an exemption from TLS session reuse",
+}
 
 
 class Managers:
@@ -56,7 +59,7 @@ class Managers:
         for prefix, table, called in _ACTORS:
             if actor.startswith(prefix):
                 name = actor.removeprefix(prefix)
-                for role, in self._catalog.rows(f"SELECT (SELECT role FROM {table} WHERE name = ?)", name):
+                for (role,) in self._catalog.rows(f"SELECT (SELECT role FROM {table} WHERE name = ?)", name):
                     if role in (MANAGER, None):
                         return self._groups_of(called + name) if role else set()
         return None
@@ -64,13 +67,15 @@ class Managers:
     def has(self, part: set[str] | None, user: str) -> bool:
         """Returns whether the user belongs to the part. If `part` is None, every user does."""
         return part is None or (
-            self._covers(part, self._catalog.groups_of(user)) and not self._catalog.grants(USER, user))
+            self._covers(part, self._catalog.groups_of(user)) and not self._catalog.grants(USER, user)
+        )
 
     def _covers(self, part: set[str], groups: list[str]) -> bool:
         return not part.isdisjoint(groups) and all(group in part or is_common(self._catalog, group) for group in groups)
 
     def guarded(self, handler: Handler) -> Handler:
         """Wraps the handler of a command about one user or session, so that a manager cannot see other parts' users."""
+
         def guard(command: Any) -> dict[str, Any]:
             if (part := self.part_of(command.actor)) is not None:
                 if not isinstance(command, SessionKill):
@@ -80,6 +85,7 @@ class Managers:
                 elif not self.has(part, session_of(self._state, command.session).user):
                     raise Refuse(Code.NO_SESSION, "there is no such session")
             return handler(command)
+
         return guard
 
     def check(self, part: set[str], change: Change) -> None:
@@ -89,8 +95,11 @@ class Managers:
             raise Refuse(Code.PERMISSION, "this needs the role operator: a manager adds, changes and removes users")
         if verb != "add":
             self._require(part, name)
-        if fields.get("links") and fields["links"] != self._catalog.terms(USER, name).get("links") and (
-                self._catalog.level >= WEB_ACCESS):
+        if (
+            fields.get("links")
+            and fields["links"] != self._catalog.terms(USER, name).get("links")
+            and (self._catalog.level >= WEB_ACCESS)
+        ):
             raise Refuse(Code.PERMISSION, "this needs the role operator: a manager cannot allow links")
         if self._catalog.level >= RELEASE_0_5:
             own = {} if verb == "add" else self._catalog.terms(USER, name)
@@ -111,8 +120,11 @@ class Managers:
 
     def _check_groups(self, part: set[str], before: list[str], after: list[str]) -> None:
         if not after or not part.union(before).issuperset(after) or part.isdisjoint(after):
-            raise Refuse(Code.PERMISSION, "a manager's users are in its groups, and in no others: give some of "
-                                          f"{', '.join(sorted(part)) or 'yours, once a group names you'}")
+            raise Refuse(
+                Code.PERMISSION,
+                "a manager's users are in its groups, and in no others: give some of "
+                f"{', '.join(sorted(part)) or 'yours, once a group names you'}",
+            )
         if self._catalog.level < RELEASE_0_5:
             return
         terms = partial(self._catalog.terms, GROUP)
@@ -121,8 +133,11 @@ class Managers:
             if group not in after and (group not in part or _lifts_requirement(terms(group), remaining)):
                 raise _needs_operator(f"lift the requirements of the group {group}; keep it among the user's groups")
         exempting = [group for group in after if terms(group).get(TOTP_EXEMPT)]
-        if exempting and not any(terms(group).get(TOTP_EXEMPT) for group in before) and not all(
-                terms(group).get(TOTP_EXEMPT) for group in part):
+        if (
+            exempting
+            and not any(terms(group).get(TOTP_EXEMPT) for group in before)
+            and not all(terms(group).get(TOTP_EXEMPT) for group in part)
+        ):
             raise _needs_operator(f"exempt a user from the second factor, as the group {exempting[0]} does")
 
     def index(self, group: str) -> None:
@@ -152,11 +167,13 @@ def is_common(catalog: Catalog, group: str) -> bool:
 def only_restricts(catalog: Catalog, group: str) -> bool:
     """Returns whether the group has no grants, links or managers. Managers may set their users' protocols anyway."""
     return not catalog.terms(GROUP, group).keys() & {"links", "managers"} and not catalog.rows(
-        "SELECT 1 FROM grants WHERE kind = ? AND name = ? LIMIT 1", GROUP, group)
+        "SELECT 1 FROM grants WHERE kind = ? AND name = ? LIMIT 1", GROUP, group
+    )
 
 
 def _lifts_requirement(left: Fields, remaining: list[Fields]) -> bool:
     """Returns whether a group that a user leaves requires something that none of the remaining groups does."""
+
     def is_kept(field: str, other: Fields) -> bool:
         return bool(other.get(field, 0) >= left[field] if field == TRASH else other.get(field) == left[field])
 

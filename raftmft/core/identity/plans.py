@@ -88,8 +88,15 @@ def _decoded(value: Any) -> Any:
 class Plans:
     """Applies PlanStart and PlanStep. The `handlers` argument is the machine's complete dispatch table."""
 
-    def __init__(self, state: State, settings: Settings, staging: Staging, config_changes: ConfigChanges,
-                 handlers: Handlers, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        staging: Staging,
+        config_changes: ConfigChanges,
+        handlers: Handlers,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._settings, self._staging, self._config_changes = state, settings, staging, config_changes
         self._handlers, self._audit = handlers, audit
         self.handlers: Handlers = {PlanStart: self.start, PlanStartStaged: self.start, PlanStep: self.step}
@@ -112,15 +119,17 @@ class Plans:
             lines = self._staging.join(command.plan, command.parts, command.rest).split(b"\n")
             self._state.db.executemany("INSERT INTO plan_steps VALUES (?,?)", enumerate(lines))
             steps = len(lines)
-        self._state.db.execute("INSERT INTO plans VALUES (?,?,?,0,0,'','',?)",
-                               (command.plan, command.actor, steps, self._state.now_ms))
+        self._state.db.execute(
+            "INSERT INTO plans VALUES (?,?,?,0,0,'','',?)", (command.plan, command.actor, steps, self._state.now_ms)
+        )
         return {}
 
     def step(self, command: PlanStep) -> dict[str, Any]:
         """Applies the next step of a plan. If the plan has already finished or stopped, repeats its result."""
         db = self._state.db
-        row = db.execute("SELECT actor, steps, done, entries, code, error FROM plans WHERE plan = ?",
-                         (command.plan,)).fetchone()
+        row = db.execute(
+            "SELECT actor, steps, done, entries, code, error FROM plans WHERE plan = ?", (command.plan,)
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the result of these changes is no longer known; see raftmft audit query")
         actor, steps, done, entries, code, error = row
@@ -135,14 +144,17 @@ class Plans:
         except Refuse as refusal:
             raise self._stopping(command.plan, actor, refusal, done, steps, entries > 0) from None
         db.execute("DELETE FROM plan_steps WHERE step < ?", (done + is_done,))
-        db.execute("UPDATE plans SET done = ?, entries = entries + 1, touched_ms = ? WHERE plan = ?",
-                   (done + is_done, self._state.now_ms, command.plan))
+        db.execute(
+            "UPDATE plans SET done = ?, entries = entries + 1, touched_ms = ? WHERE plan = ?",
+            (done + is_done, self._state.now_ms, command.plan),
+        )
         return {"finished": done + is_done == steps, "sessions": sessions}
 
     def sweep(self) -> bool:
         """Deletes the results of plans that ended more than KEPT_MS ago."""
-        self._state.db.execute("DELETE FROM plans WHERE (done = steps OR code != '') AND touched_ms < ?",
-                               (self._state.now_ms - KEPT_MS,))
+        self._state.db.execute(
+            "DELETE FROM plans WHERE (done = steps OR code != '') AND touched_ms < ?", (self._state.now_ms - KEPT_MS,)
+        )
         return False
 
     @cached_property
@@ -176,16 +188,23 @@ class Plans:
 
     def _stopping(self, plan: str, actor: str, cause: Refuse, done: int, steps: int, has_begun: bool) -> Refuse:
         """Returns the rejection for a step. Its cleanup function stops the plan after the step has been rolled back."""
+
         def stop() -> None:
             self._state.db.execute("DELETE FROM plan_steps")
-            self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
-                                   (str(code), str(refusal), self._state.now_ms, plan))
+            self._state.db.execute(
+                "UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
+                (str(code), str(refusal), self._state.now_ms, plan),
+            )
             if self._settings.level >= RELEASE_0_4:
                 self._staging.stage(Stage(plan))
             self._audit.admin(f"changes stopped in step {done + 1} of {steps}: {cause}", actor=actor)
 
         code = cause.rejection.code
-        refusal = Refuse(code, f"{cause}{STOPPED}it stopped in step {done + 1} of {steps}; run the command again"
-                         if has_begun else str(cause))
+        refusal = Refuse(
+            code,
+            f"{cause}{STOPPED}it stopped in step {done + 1} of {steps}; run the command again"
+            if has_begun
+            else str(cause),
+        )
         refusal.cleanup = stop
         return refusal

@@ -60,27 +60,54 @@ class Refusals:
 
     def of_user(self, user: str) -> list[RefusalRow]:
         """Returns a user's refusals, the latest first."""
-        return [] if not self.is_recorded else [RefusalRow(*row) for row in self._rows(
-            f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) WHERE name = ? AND until_ms > ? "
-            "ORDER BY until_ms DESC", user, self._state.access_ms)]
+        return (
+            []
+            if not self.is_recorded
+            else [
+                RefusalRow(*row)
+                for row in self._rows(
+                    f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) WHERE name = ? AND until_ms > ? "
+                    "ORDER BY until_ms DESC",
+                    user,
+                    self._state.access_ms,
+                )
+            ]
+        )
 
     def without_account(self) -> list[RefusalRow]:
         """Returns the refusals of AS2 senders that are unknown or have no user, the latest first."""
-        return [] if not self.is_recorded else [RefusalRow(*row) for row in self._rows(
-            f"SELECT '' AS {_COLUMNS} FROM login_refusals WHERE uid = ? AND until_ms > ? ORDER BY until_ms DESC",
-            NO_ACCOUNT, self._state.access_ms)]
+        return (
+            []
+            if not self.is_recorded
+            else [
+                RefusalRow(*row)
+                for row in self._rows(
+                    f"SELECT '' AS {_COLUMNS} FROM login_refusals WHERE uid = ? AND until_ms > ? ORDER BY until_ms DESC",
+                    NO_ACCOUNT,
+                    self._state.access_ms,
+                )
+            ]
+        )
 
     def latest(self, limit: int) -> list[RefusalRow]:
         """Returns the latest refusals of all users. Requires `is_recorded`."""
-        return [RefusalRow(*row) for row in self._rows(
-            f"SELECT {_COLUMNS} FROM login_refusals CROSS JOIN users USING (uid) WHERE until_ms > ? "
-            "ORDER BY until_ms DESC LIMIT ?", self._state.access_ms, limit)]
+        return [
+            RefusalRow(*row)
+            for row in self._rows(
+                f"SELECT {_COLUMNS} FROM login_refusals CROSS JOIN users USING (uid) WHERE until_ms > ? "
+                "ORDER BY until_ms DESC LIMIT ?",
+                self._state.access_ms,
+                limit,
+            )
+        ]
 
     def refused_members(self, groups: Iterable[str]) -> Iterator[str]:
         """Yields each group's members who have refusals. The caller may pause. Requires `is_recorded`."""
-        query = ("SELECT user FROM memberships CROSS JOIN users u ON name = user WHERE user > ? AND of_group = ? AND "
-                 "EXISTS (SELECT 1 FROM login_refusals WHERE uid = u.uid) ORDER BY user")
-        return (name for group in groups for name, in paged(self._rows, query, group))
+        query = (
+            "SELECT user FROM memberships CROSS JOIN users u ON name = user WHERE user > ? AND of_group = ? AND "
+            "EXISTS (SELECT 1 FROM login_refusals WHERE uid = u.uid) ORDER BY user"
+        )
+        return (name for group in groups for (name,) in paged(self._rows, query, group))
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def note(self, typed: str, protocol: str, address: str, reason: str, count: int) -> None:
@@ -100,9 +127,18 @@ class Refusals:
 
     def _add(self, uid: int, protocol: str, address: str, typed: str, reason: str, count: int) -> None:
         now_ms = self._state.access_ms
-        self._rows(f"INSERT INTO login_refusals VALUES (?1,?2,?3,?4,?5,?6,?7,?8,NULL) ON CONFLICT ({KEY}) "
-                   "DO UPDATE SET count = count + ?6, until_ms = ?8",
-                   uid, protocol, address, typed, reason, count, now_ms, now_ms + KEPT_MS)
+        self._rows(
+            f"INSERT INTO login_refusals VALUES (?1,?2,?3,?4,?5,?6,?7,?8,NULL) ON CONFLICT ({KEY}) "
+            "DO UPDATE SET count = count + ?6, until_ms = ?8",
+            uid,
+            protocol,
+            address,
+            typed,
+            reason,
+            count,
+            now_ms,
+            now_ms + KEPT_MS,
+        )
         self._trim(uid)
 
     def forget_user(self, uid: int) -> None:
@@ -112,9 +148,15 @@ class Refusals:
 
     def sweep(self) -> bool:
         """Deletes some old refusals. Returns True if there may be more."""
-        return self.is_recorded and self._state.db.execute(
-            f"DELETE FROM login_refusals WHERE ({KEY}) IN (SELECT {KEY} FROM login_refusals WHERE until_ms <= ? "
-            f"ORDER BY until_ms, {KEY} LIMIT ?)", (self._state.access_ms, EXPIRE_AT_ONCE)).rowcount == EXPIRE_AT_ONCE
+        return (
+            self.is_recorded
+            and self._state.db.execute(
+                f"DELETE FROM login_refusals WHERE ({KEY}) IN (SELECT {KEY} FROM login_refusals WHERE until_ms <= ? "
+                f"ORDER BY until_ms, {KEY} LIMIT ?)",
+                (self._state.access_ms, EXPIRE_AT_ONCE),
+            ).rowcount
+            == EXPIRE_AT_ONCE
+        )
 
     def _trim(self, uid: int) -> None:
         """Drops the oldest refusal of the most frequent kind, so that guesses from many addresses hide no other cause.
@@ -124,7 +166,7 @@ class Refusals:
         rows = self._rows(f"SELECT {KEY} FROM login_refusals WHERE uid = ? ORDER BY until_ms, {KEY}", uid)
         if len(rows) <= MAX_OF_USER:
             return
-        own = [last.rpartition(":")[0] for last, in self._rows("SELECT address FROM last_logins WHERE uid = ?", uid)]
+        own = [last.rpartition(":")[0] for (last,) in self._rows("SELECT address FROM last_logins WHERE uid = ?", uid)]
         kinds = [(protocol, reason, address in own) for _, protocol, address, _, reason in rows]
         dropped = rows[kinds.index(max(kinds, key=kinds.count))]
         self._rows(f"DELETE FROM login_refusals WHERE ({KEY}) = (?,?,?,?,?)", *dropped)
@@ -135,9 +177,15 @@ class Refusals:
             return typed, ""
         if (current := self._names.renamed_to(typed)) and self._catalog.has(USER, current):
             return current, FORMER_NAME
-        names, mistake = [name for name, in self._rows(
-            "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) = lower(?) LIMIT 2",
-            typed)], OTHER_CASE
+        names, mistake = (
+            [
+                name
+                for (name,) in self._rows(
+                    "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) = lower(?) LIMIT 2", typed
+                )
+            ],
+            OTHER_CASE,
+        )
         if not names:
             names, mistake = self._catalog.users_with_email(typed, 2), ADDRESS_AS_NAME
         return (names[0], mistake) if len(names) == 1 else None

@@ -41,9 +41,10 @@ class Lineage(NamedTuple):
 
 def lineage_of(catalog: Catalog, kind: str, name: str) -> Lineage | None:
     """Returns the lineage of a user or folder, or None if it does not exist. Needs feature level 4."""
-    for tree, in catalog.rows(_TREES[kind], name):
+    for (tree,) in catalog.rows(_TREES[kind], name):
         rows = catalog.level >= FULL_BACKUPS and catalog.rows(
-            "SELECT tree, origin, snapshot, stage FROM restored_trees WHERE tree = ?", tree)
+            "SELECT tree, origin, snapshot, stage FROM restored_trees WHERE tree = ?", tree
+        )
         return Lineage(*rows[0]) if rows else Lineage(tree, tree)
     return None
 
@@ -65,13 +66,17 @@ class RestoredTrees:
         names = AccountNames(self._state, self._catalog)
         if kind == USER and (current := names.name_of(command.origin)) not in (None, name):
             raise Refuse(Code.CONFLICT, not_removed(name, str(current)))
-        self._config_changes.apply([Change("add", kind, name, {"enabled": False} if kind == USER else {})],
-                                   command.actor)
+        self._config_changes.apply(
+            [Change("add", kind, name, {"enabled": False} if kind == USER else {})], command.actor
+        )
         (tree,) = db.execute(_TREES[kind], (name,)).fetchone()
-        db.execute("DELETE FROM restored_trees WHERE tree NOT IN (SELECT uid FROM users WHERE uid = tree UNION ALL "
-                   "SELECT id FROM folders WHERE id = tree)")
-        db.execute("INSERT INTO restored_trees VALUES (?,?,?,?)",
-                   (tree, command.origin, clipped(command.snapshot), EMPTY))
+        db.execute(
+            "DELETE FROM restored_trees WHERE tree NOT IN (SELECT uid FROM users WHERE uid = tree UNION ALL "
+            "SELECT id FROM folders WHERE id = tree)"
+        )
+        db.execute(
+            "INSERT INTO restored_trees VALUES (?,?,?,?)", (tree, command.origin, clipped(command.snapshot), EMPTY)
+        )
         if kind == USER:
             names.restored(name, command.origin)
         self._record(command, "started")
@@ -80,17 +85,24 @@ class RestoredTrees:
     def _restored(self, command: TreeRestored) -> dict[str, Any]:
         lineage = lineage_of(self._catalog, _checked(command.kind), command.name)
         if lineage is None or lineage.tree != command.tree or not lineage.snapshot:
-            raise Refuse(Code.CONFLICT, f"the {command.kind} {clipped(command.name, 64)} was removed during the "
-                                        "restore; run the command again")
+            raise Refuse(
+                Code.CONFLICT,
+                f"the {command.kind} {clipped(command.name, 64)} was removed during the restore; run the command again",
+            )
         stage = max(lineage.stage, COMPLETE if command.is_complete else CONFIGURED)
-        self._state.db.execute("UPDATE restored_trees SET snapshot = ?, stage = ? WHERE tree = ?",
-                               (clipped(command.snapshot), stage, command.tree))
+        self._state.db.execute(
+            "UPDATE restored_trees SET snapshot = ?, stage = ? WHERE tree = ?",
+            (clipped(command.snapshot), stage, command.tree),
+        )
         self._record(command, "finished" if command.is_complete else "finished, but some files are missing")
         return {}
 
     def _record(self, command: TreeRecreate | TreeRestored, what: str) -> None:
-        self._audit.admin(f"{command.kind} restore {command.name} from backup {clipped(command.backup)}, snapshot "
-                          f"{clipped(command.snapshot)}: {what}", actor=command.actor)
+        self._audit.admin(
+            f"{command.kind} restore {command.name} from backup {clipped(command.backup)}, snapshot "
+            f"{clipped(command.snapshot)}: {what}",
+            actor=command.actor,
+        )
 
 
 def _checked(kind: str) -> str:

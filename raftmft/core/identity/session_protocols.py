@@ -16,15 +16,23 @@ PRUNE_EVERY = 256
 
 def protocol_of(state: State, session: int) -> str:
     """Returns the protocol of a live or recently ended session."""
-    row = state.db.execute("SELECT protocol FROM sessions WHERE id = ?1 UNION ALL "
-                           "SELECT protocol FROM ended_sessions WHERE session = ?1", (session,)).fetchone()
+    row = state.db.execute(
+        "SELECT protocol FROM sessions WHERE id = ?1 UNION ALL SELECT protocol FROM ended_sessions WHERE session = ?1",
+        (session,),
+    ).fetchone()
     return SFTP if row is None else str(row[0])
 
 
 def remember_ending(state: State, session: int) -> None:
     """Keeps the protocol of a session that is about to be deleted."""
-    added = state.db.execute("INSERT INTO ended_sessions (session, protocol) SELECT id, protocol FROM sessions "
-                             "WHERE id = ? AND protocol != ?", (session, SFTP))
+    added = state.db.execute(
+        "INSERT INTO ended_sessions (session, protocol) SELECT id, protocol FROM sessions "
+        "WHERE id = ? AND protocol != ?",
+        (session, SFTP),
+    )
     if added.rowcount and (number := added.lastrowid or 0) % PRUNE_EVERY == 0:
-        state.db.execute("DELETE FROM ended_sessions WHERE number <= ? AND NOT EXISTS "
-                         "(SELECT 1 FROM held WHERE held.session = ended_sessions.session)", (number - MAX_ENDED,))
+        state.db.execute(
+            "DELETE FROM ended_sessions WHERE number <= ? AND NOT EXISTS "
+            "(SELECT 1 FROM held WHERE held.session = ended_sessions.session)",
+            (number - MAX_ENDED,),
+        )

@@ -73,8 +73,10 @@ _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name 
 _OF_SMALL_GROUP = "WHERE uid IN (SELECT uid FROM memberships CROSS JOIN users ON user = name WHERE of_group = ?)"
 """Selects the same sessions as _OF_GROUP, but visits the group's users instead of all sessions."""
 LINK_SOURCE = "link:"
-_CLIENT = (f"CASE WHEN protocol IN {POOLED_PROTOCOLS} "
-           "THEN uid || ' ' || source || ' ' || rtrim(address, '0123456789') ELSE id END")
+_CLIENT = (
+    f"CASE WHEN protocol IN {POOLED_PROTOCOLS} "
+    "THEN uid || ' ' || source || ' ' || rtrim(address, '0123456789') ELSE id END"
+)
 """What the session limits count. `limit_of` builds the same text for a login."""
 Ids = list[int]
 
@@ -119,8 +121,19 @@ class SessionLimit(NamedTuple):
 class Sessions:
     """The live sessions on all members, and the handlers that start and end them."""
 
-    def __init__(self, state: State, uploads: Uploads, opens: Opens, failures: FailureRecords, bans: Bans, totp: Totp,
-                 profiles: Profiles, options: Options, brute_force: BruteForceProtection, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        uploads: Uploads,
+        opens: Opens,
+        failures: FailureRecords,
+        bans: Bans,
+        totp: Totp,
+        profiles: Profiles,
+        options: Options,
+        brute_force: BruteForceProtection,
+        audit: AuditWriter,
+    ) -> None:
         self._failures = failures
         self._profiles, self._options, self._brute_force = profiles, options, brute_force
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
@@ -128,10 +141,19 @@ class Sessions:
         self.refusals = Refusals(state, profiles.catalog)
         totp.end_password_sessions = self.end_by_password
         self.handlers: Handlers = {
-            TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
-            ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
-            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login, SessionClient: self.name_client,
-            VisitorLogin: self.login}
+            TotpTry: self.attempt,
+            Login: self.login,
+            LoginRefused: self.login_refused,
+            Logout: self.logout,
+            ClientLogin: self.login,
+            ProtocolLogin: self.login,
+            SessionKill: self.kill,
+            BanAdd: self.ban,
+            ProtocolLoginRefused: self.login_refused,
+            FtpLogin: self.login,
+            SessionClient: self.name_client,
+            VisitorLogin: self.login,
+        }
         self.on_end: Callable[[int], None] = lambda session: None
         """Called with the id of a session that is about to end, from feature level 11 on."""
         self.source_checks: dict[str, Callable[[int, str], str | None]] = {}
@@ -145,8 +167,10 @@ class Sessions:
 
     @property
     def _select(self) -> str:
-        return _ROW.format(client="s.client" if self._is_level_10 else "''",
-                           protocol="s.protocol" if self._profiles.catalog.level >= WEB_ACCESS else f"'{SFTP}'")
+        return _ROW.format(
+            client="s.client" if self._is_level_10 else "''",
+            protocol="s.protocol" if self._profiles.catalog.level >= WEB_ACCESS else f"'{SFTP}'",
+        )
 
     def last_login(self, uid: int) -> LastLogin | None:
         """Returns the user's last login, or None if there was none since the cluster reached feature level 10."""
@@ -162,11 +186,15 @@ class Sessions:
 
     def page(self, *, user: str | None = None, contains: str = "", after: int = 0, limit: int = -1) -> list[SessionRow]:
         """Returns the live sessions after the id `after` whose user, address or member name includes `contains`."""
-        return [SessionRow(*row) for row in self._state.db.execute(
-            f"{self._select} LEFT JOIN members m ON m.id = s.member "
-            "WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
-            "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
-            (after, user, contains, limit))]
+        return [
+            SessionRow(*row)
+            for row in self._state.db.execute(
+                f"{self._select} LEFT JOIN members m ON m.id = s.member "
+                "WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
+                "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
+                (after, user, contains, limit),
+            )
+        ]
 
     def each(self, *, user: str | None = None, contains: str = "", after: int = 0) -> Iterator[SessionRow]:
         """Like `page`, but the caller may pause between the sessions."""
@@ -183,8 +211,13 @@ class Sessions:
         """Returns the number of live sessions of each protocol on a member."""
         if self._profiles.catalog.level < WEB_ACCESS:
             return Counter({SFTP: self.count(member)})
-        return Counter(dict(self._state.db.execute(
-            "SELECT protocol, count(*) FROM sessions WHERE member = ? GROUP BY protocol", (member,))))
+        return Counter(
+            dict(
+                self._state.db.execute(
+                    "SELECT protocol, count(*) FROM sessions WHERE member = ? GROUP BY protocol", (member,)
+                )
+            )
+        )
 
     def ids_on(self, member: str) -> set[int]:
         """Returns the ids of the live sessions on a member."""
@@ -202,11 +235,14 @@ class Sessions:
     def has_parallel_login(self, session: int, *, of_any_user: bool) -> bool:
         """Whether another session has the same protocol, host and user, or the user has logged in from there since."""
         whose = "" if of_any_user else "uid = s.uid AND"
-        return bool(self._state.db.execute(
-            "SELECT 1 FROM sessions s WHERE id = ?1 AND rtrim(address, ?2) IN ("
-            f"SELECT rtrim(address, ?2) FROM sessions WHERE {whose} protocol = s.protocol AND id != s.id "
-            "UNION ALL SELECT rtrim(address, ?2) FROM last_logins WHERE uid = s.uid AND address != s.address)",
-            (session, "0123456789")).fetchone())
+        return bool(
+            self._state.db.execute(
+                "SELECT 1 FROM sessions s WHERE id = ?1 AND rtrim(address, ?2) IN ("
+                f"SELECT rtrim(address, ?2) FROM sessions WHERE {whose} protocol = s.protocol AND id != s.id "
+                "UNION ALL SELECT rtrim(address, ?2) FROM last_logins WHERE uid = s.uid AND address != s.address)",
+                (session, "0123456789"),
+            ).fetchone()
+        )
 
     def reached_limit(self, user: str, login: Login | TotpTry | None = None) -> tuple[str, set[str]]:
         """Returns a message for the session limit that the user has reached, and the members with sessions under it.
@@ -217,15 +253,19 @@ class Sessions:
             return "", set()
         members = self._state.db.execute(f"SELECT DISTINCT member FROM sessions {limit.which}", (limit.value,))
         whose = f"group {limit.name}" if limit.kind == GROUP else limit.kind
-        return f"the {whose} has its {limit.most} sessions already; end one first", {member for member, in members}
+        return f"the {whose} has its {limit.most} sessions already; end one first", {member for (member,) in members}
 
     def pooled_under_limit(self, user: str, login: Login | None, member: str, most: int) -> Ids:
         """Returns the oldest pooled sessions on a member that count toward the limit that the user has reached."""
         if (limit := self.limit_of(user, login)) is None or self._profiles.catalog.level < WEB_ACCESS:
             return []
-        return [session for session, in self._state.db.execute(
-            f"SELECT id FROM sessions {limit.which} AND member = ? AND protocol IN (?,?) ORDER BY id LIMIT ?",
-            (limit.value, member, *POOLED_PROTOCOLS, most))]
+        return [
+            session
+            for (session,) in self._state.db.execute(
+                f"SELECT id FROM sessions {limit.which} AND member = ? AND protocol IN (?,?) ORDER BY id LIMIT ?",
+                (limit.value, member, *POOLED_PROTOCOLS, most),
+            )
+        ]
 
     def limit_of(self, user: str, login: Login | TotpTry | None = None) -> SessionLimit | None:
         """Returns the limit that `reached_limit` describes, or None."""
@@ -234,10 +274,11 @@ class Sessions:
             return None
         uid = profile.view.uid
         (own,) = db.execute("SELECT max_sessions FROM users WHERE uid = ?", (uid,)).fetchone()
-        limits = [(USER, user, own, "WHERE uid = ?", uid),
-                  *((GROUP, name, terms.get("max_sessions"), _OF_GROUP, name)
-                    for name, terms in profile.groups.items()),
-                  ("cluster", "", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0)]
+        limits = [
+            (USER, user, own, "WHERE uid = ?", uid),
+            *((GROUP, name, terms.get("max_sessions"), _OF_GROUP, name) for name, terms in profile.groups.items()),
+            ("cluster", "", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0),
+        ]
         client, is_link = None, False
         if isinstance(login, ProtocolLogin) and login.protocol in POOLED_PROTOCOLS:
             client = f"{uid} {login.source} {clipped(login.address).rstrip('0123456789')}"
@@ -246,15 +287,19 @@ class Sessions:
         for kind, name, most, which, value in limits[-1:] if is_link else limits:
             if not most or self.count() < most:  # SQLite counts a whole table without reading its rows
                 continue
-            if which == _OF_GROUP and not db.execute("SELECT 1 FROM memberships WHERE of_group = ? LIMIT 1 OFFSET ?",
-                                                     (value, self.count())).fetchone():
+            if (
+                which == _OF_GROUP
+                and not db.execute(
+                    "SELECT 1 FROM memberships WHERE of_group = ? LIMIT 1 OFFSET ?", (value, self.count())
+                ).fetchone()
+            ):
                 which = _OF_SMALL_GROUP
             if has_sources and kind != "cluster":
                 which += f" AND source NOT LIKE '{LINK_SOURCE}%' AND protocol != '{PULL}'"
             counted = _CLIENT if has_sources else "id"
             count, has_client = db.execute(
-                f"SELECT count(DISTINCT {counted}), max({counted} = ?) FROM sessions {which}",
-                (client, value)).fetchone()
+                f"SELECT count(DISTINCT {counted}), max({counted} = ?) FROM sessions {which}", (client, value)
+            ).fetchone()
             if count >= most and not has_client:
                 return SessionLimit(kind, name, most, which, value)
         return None
@@ -282,8 +327,9 @@ class Sessions:
             raise Refuse(Code.INVALID, "the method and the source of the login disagree")
         if isinstance(command, FtpLogin):
             transport = FtpTransport(command.is_tls, command.fingerprint, command.common_name)
-            if problem := transport_problem(self._options, self._profiles.of(command.user), command.user,
-                                            command.address, transport):
+            if problem := transport_problem(
+                self._options, self._profiles.of(command.user), command.user, command.address, transport
+            ):
                 raise Refuse(Code.PERMISSION, problem)
             description = clipped(f"{method} {command.fingerprint}".rstrip())
         if command.key is not None:
@@ -295,34 +341,47 @@ class Sessions:
             self._totp.check_enrolled(command.user)
             self._totp.use(uid, command.step)
             self._brute_force.forgive(command.address, command.user)
-        state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) "
-                         "VALUES (?,?,?,?,?,?,?)",
-                         (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
+        state.db.execute(
+            "INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) VALUES (?,?,?,?,?,?,?)",
+            (state.index, command.member, command.epoch, uid, address, method, state.now_ms),
+        )
         if isinstance(command, ProtocolLogin):  # before the record, whose events name the protocol
-            state.db.execute("UPDATE sessions SET protocol = ?, source = ? WHERE id = ?",
-                             (protocol, command.source, state.index))
-        self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
-                           target=description)
+            state.db.execute(
+                "UPDATE sessions SET protocol = ?, source = ? WHERE id = ?", (protocol, command.source, state.index)
+            )
+        self._audit.record(
+            "login", user=command.user, member=command.member, address=address, session=state.index, target=description
+        )
         if self._is_level_10 and not is_visitor:
             state.db.execute("INSERT OR REPLACE INTO last_logins VALUES (?,?,?)", (uid, state.now_ms, address))
             self._brute_force.known.note_login(self._brute_force.network_of(command.address), uid)
         if isinstance(command, ClientLogin):
             client = clipped(command.client, MAX_CLIENT_CHARS)
             state.db.execute("UPDATE sessions SET client = ? WHERE id = ?", (client, state.index))
-            self._audit.record(CLIENT, user=command.user, member=command.member, address=address, session=state.index,
-                               target=client)
+            self._audit.record(
+                CLIENT, user=command.user, member=command.member, address=address, session=state.index, target=client
+            )
         if protocol != SFTP:
-            self._audit.record(PROTOCOL, user=command.user, member=command.member, address=address, session=state.index,
-                               target=protocol)
+            self._audit.record(
+                PROTOCOL,
+                user=command.user,
+                member=command.member,
+                address=address,
+                session=state.index,
+                target=protocol,
+            )
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
-    def begin_pull(self, uid: int, user: str, member: str, epoch: int, address: str, *, source: str,
-                   client: str) -> None:
+    def begin_pull(
+        self, uid: int, user: str, member: str, epoch: int, address: str, *, source: str, client: str
+    ) -> None:
         """Starts the session of a pull job, to which no restriction on logins applies. Its id is the entry's index."""
         state, address = self._state, clipped(address) or PULL  # records without an address trigger no rules
-        state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms, client, protocol, "
-                         "source) VALUES (?,?,?,?,?,?,?,?,?,?)",
-                         (state.index, member, epoch, uid, address, PULL_METHOD, state.now_ms, client, PULL, source))
+        state.db.execute(
+            "INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms, client, protocol, "
+            "source) VALUES (?,?,?,?,?,?,?,?,?,?)",
+            (state.index, member, epoch, uid, address, PULL_METHOD, state.now_ms, client, PULL, source),
+        )
         for kind, target in (("login", PULL_METHOD), (CLIENT, client), (PROTOCOL, PULL)):
             self._audit.record(kind, user=user, member=member, address=address, session=state.index, target=target)
 
@@ -349,8 +408,9 @@ class Sessions:
         is_banned = self._bans.blocks if isinstance(command, ProtocolLogin) and command.source else self._bans.match
         if is_banned(parse_host(command.address), state.access_ms):
             raise Refuse(Code.PERMISSION, "address banned")
-        user = state.db.execute("SELECT uid, enabled, credential, read_only FROM users WHERE name = ?",
-                                (command.user,)).fetchone()
+        user = state.db.execute(
+            "SELECT uid, enabled, credential, read_only FROM users WHERE name = ?", (command.user,)
+        ).fetchone()
         if user is None:
             raise Refuse(Code.NO_USER, "there is no such user")
         uid, enabled, credential, read_only = user
@@ -371,18 +431,29 @@ class Sessions:
         protocol = clipped(command.protocol, 16) if isinstance(command, ProtocolLoginRefused) else None
         for address, user, reason, count in command.refusals:
             outcome = clipped(reason) if count <= 1 else f"{clipped(reason)}, {count} times"
-            self._audit.record("login_refused", user=clipped(user), member=command.member, address=clipped(address),
-                               target=protocol, outcome=outcome)
+            self._audit.record(
+                "login_refused",
+                user=clipped(user),
+                member=command.member,
+                address=clipped(address),
+                target=protocol,
+                outcome=outcome,
+            )
             self.refusals.note(clipped(user), protocol or SFTP, clipped(address), clipped(reason), max(1, count))
         return {}
 
     def name_client(self, command: SessionClient) -> dict[str, Any]:
         """Records a session's software, unless that is already known."""
         who, client = session_of(self._state, command.session), clipped(command.client, MAX_CLIENT_CHARS)
-        if client and self._state.db.execute("UPDATE sessions SET client = ? WHERE id = ? AND client = ''",
-                                             (client, who.session)).rowcount:
-            self._audit.record(CLIENT, user=who.user, member=who.member, address=who.address, session=who.session,
-                               target=client)
+        if (
+            client
+            and self._state.db.execute(
+                "UPDATE sessions SET client = ? WHERE id = ? AND client = ''", (client, who.session)
+            ).rowcount
+        ):
+            self._audit.record(
+                CLIENT, user=who.user, member=who.member, address=who.address, session=who.session, target=client
+            )
         return {}
 
     def logout(self, command: Logout) -> dict[str, Any]:
@@ -400,10 +471,11 @@ class Sessions:
         """Bans a network and ends the sessions that come from it."""
         network = self._bans.add(command)
         # Parsing is slow, so skip the IPv4 addresses that begin with other octets.
-        octets = str(network.network_address).split(".")[:network.prefixlen // 8] if network.version == 4 else ["-"]
+        octets = str(network.network_address).split(".")[: network.prefixlen // 8] if network.version == 4 else ["-"]
         rows = self._state.db.execute(
             "SELECT id, address FROM sessions WHERE instr(address, ?) OR address GLOB '*:*:*' ORDER BY id",
-            (".".join(octets),)).fetchall()
+            (".".join(octets),),
+        ).fetchall()
         ended = [session for session, address in rows if covers(network, parse_host(address))]
         return {"network": str(network), "sessions": self.end_each(ended, "address banned")}
 
@@ -440,8 +512,12 @@ class Sessions:
         return bool(self._ids_before(member, below_epoch, 1))
 
     def _ids_before(self, member: str, epoch: int, limit: int = -1) -> Ids:
-        return [session for session, in self._state.db.execute(
-            "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id LIMIT ?", (member, epoch, limit))]
+        return [
+            session
+            for (session,) in self._state.db.execute(
+                "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id LIMIT ?", (member, epoch, limit)
+            )
+        ]
 
     def _expire(self, sessions: Ids, why: str) -> None:
         for session in sessions:
@@ -456,7 +532,7 @@ class Sessions:
     def end_all_of(self, uid: int, why: str) -> Ids:
         """Ends all sessions of a user, and returns their ids."""
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? ORDER BY id", (uid,)).fetchall()
-        return self.end_each([session for session, in rows], why)
+        return self.end_each([session for (session,) in rows], why)
 
     def revoke_all_of(self, uid: int) -> Ids:
         """Revokes a user's sessions, except those of pull jobs, and returns their ids. Requires feature level 13.
@@ -465,7 +541,7 @@ class Sessions:
         disconnected them or `end_revoked` has ended them.
         """
         db, which = self._state.db, f"uid = ? AND protocol != '{PULL}' AND NOT {IS_REVOKED}"
-        sessions = [session for session, in db.execute(f"SELECT id FROM sessions WHERE {which} ORDER BY id", (uid,))]
+        sessions = [session for (session,) in db.execute(f"SELECT id FROM sessions WHERE {which} ORDER BY id", (uid,))]
         db.execute(f"UPDATE sessions SET method = method || ? WHERE {which}", (REVOKED, uid))
         if self.end_revoked():
             self._state.next_sweep_ms = self._state.now_ms
@@ -473,16 +549,19 @@ class Sessions:
 
     def end_revoked(self) -> bool:
         """Ends some of the revoked sessions. Returns True if there may be more. Requires feature level 13."""
-        rows = self._state.db.execute(f"SELECT id FROM sessions INDEXED BY sessions_revoked WHERE {IS_REVOKED} "
-                                      "ORDER BY id LIMIT ?", (MAX_EXPIRED_AT_ONCE,)).fetchall()
-        self.end_each([session for session, in rows], "access revoked")
+        rows = self._state.db.execute(
+            f"SELECT id FROM sessions INDEXED BY sessions_revoked WHERE {IS_REVOKED} ORDER BY id LIMIT ?",
+            (MAX_EXPIRED_AT_ONCE,),
+        ).fetchall()
+        self.end_each([session for (session,) in rows], "access revoked")
         return len(rows) == MAX_EXPIRED_AT_ONCE
 
     def end_by_source(self, source: str, why: str) -> Ids:
         """Ends the sessions that began with a credential that is being revoked, and returns their ids."""
         rows = self._state.db.execute(
-            "SELECT id FROM sessions WHERE source = +? AND source != '' ORDER BY id", (source,)).fetchall()
-        return self.end_each([session for session, in rows], why)
+            "SELECT id FROM sessions WHERE source = +? AND source != '' ORDER BY id", (source,)
+        ).fetchall()
+        return self.end_each([session for (session,) in rows], why)
 
     def end_each(self, sessions: Ids, why: str) -> Ids:
         """Ends these live sessions, and returns their ids."""
@@ -494,15 +573,17 @@ class Sessions:
         """Ends a user's HTTPS sessions that stand in for a password check, and returns their ids."""
         if self._profiles.catalog.level < WEB_ACCESS:
             return []
-        rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND protocol = ? AND source = '' "
-                                      "ORDER BY id", (uid, HTTPS)).fetchall()
-        return self.end_each([session for session, in rows], why)
+        rows = self._state.db.execute(
+            "SELECT id FROM sessions WHERE uid = ? AND protocol = ? AND source = '' ORDER BY id", (uid, HTTPS)
+        ).fetchall()
+        return self.end_each([session for (session,) in rows], why)
 
     def end_password_logins(self, uid: int, why: str) -> Ids:
         """Ends a user's sessions of any protocol that began with the password, and returns their ids."""
-        rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND method GLOB 'password*' ORDER BY id",
-                                      (uid,)).fetchall()
-        return self.end_each([session for session, in rows], why)
+        rows = self._state.db.execute(
+            "SELECT id FROM sessions WHERE uid = ? AND method GLOB 'password*' ORDER BY id", (uid,)
+        ).fetchall()
+        return self.end_each([session for (session,) in rows], why)
 
     def forget_last_login(self, uid: int) -> None:
         """Deletes the last login and the refusals of a user who is being removed."""
@@ -520,5 +601,6 @@ class Sessions:
             remember_ending(self._state, who.session)
             self.on_end(who.session)
         delete_session(self._state, self._profiles.catalog.level, who.session)
-        self._audit.record(kind, user=who.user, member=who.member, address=who.address, session=who.session,
-                           outcome=outcome)
+        self._audit.record(
+            kind, user=who.user, member=who.member, address=who.address, session=who.session, outcome=outcome
+        )

@@ -37,8 +37,10 @@ class Staging:
         elif db.execute("SELECT count(*) FROM staged").fetchone()[0] >= limit:
             raise Refuse(Code.LIMIT, "too many changes are under way; try again in ten minutes, or with fewer")
         else:
-            db.execute("INSERT OR REPLACE INTO staged VALUES (?,?,?,?)",
-                       (command.plan, command.part, self._state.now_ms, command.data))
+            db.execute(
+                "INSERT OR REPLACE INTO staged VALUES (?,?,?,?)",
+                (command.plan, command.part, self._state.now_ms, command.data),
+            )
         return {}
 
     def require(self, plan: str, count: int) -> None:
@@ -49,8 +51,9 @@ class Staging:
     def take_lines(self, plan: str) -> list[bytes]:
         """Removes and returns the first lines of a plan: at least one, and about as many as one part contains."""
         db, data = self._state.db, b""
-        while row := db.execute("SELECT part, data FROM staged WHERE plan = ? ORDER BY part LIMIT 1",
-                                (plan,)).fetchone():
+        while row := db.execute(
+            "SELECT part, data FROM staged WHERE plan = ? ORDER BY part LIMIT 1", (plan,)
+        ).fetchone():
             *lines, data = (data + bytes(row[1])).split(b"\n")
             if lines and data:
                 db.execute("UPDATE staged SET data = ? WHERE plan = ? AND part = ?", (data, plan, row[0]))
@@ -62,8 +65,9 @@ class Staging:
 
     def join(self, plan: str, count: int, rest: bytes) -> bytes:
         """Returns the `count` parts of a plan followed by `rest`, and drops the parts. Raises Refuse."""
-        parts = [data for data, in self._state.db.execute(
-            "SELECT data FROM staged WHERE plan = ? ORDER BY part", (plan,))]
+        parts = [
+            data for (data,) in self._state.db.execute("SELECT data FROM staged WHERE plan = ? ORDER BY part", (plan,))
+        ]
         self.require(plan, count)
         self.stage(Stage(plan))
         return b"".join([*parts, rest])

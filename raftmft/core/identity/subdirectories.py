@@ -28,8 +28,16 @@ from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32
-_NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
-             ScreenedRename: "target", ResumableCreate: "spec.path", NoteSentName: "path"}
+_NEW_NAME = {
+    BeginUpload: "path",
+    Mkdir: "path",
+    Symlink: "path",
+    Link: "target",
+    Rename: "target",
+    ScreenedRename: "target",
+    ResumableCreate: "spec.path",
+    NoteSentName: "path",
+}
 """The commands that create a name, and the field that contains that name."""
 
 
@@ -46,12 +54,15 @@ def usable_start_directory(namespace: Namespace, user: str) -> str:
 class Subdirectories:
     """Wraps the `inner` handlers for logins and new names, so that they create missing subdirectories."""
 
-    def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter,
-                 inner: Handlers) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter, inner: Handlers
+    ) -> None:
         self._state, self._namespace, self._trash_store = state, namespace, trash_store
         self._audit, self._inner = audit, dict(inner)
-        self.handlers: Handlers = {**dict.fromkeys(_NEW_NAME, self._before_write),
-                                   **dict.fromkeys((Login, ClientLogin, ProtocolLogin, FtpLogin), self._login)}
+        self.handlers: Handlers = {
+            **dict.fromkeys(_NEW_NAME, self._before_write),
+            **dict.fromkeys((Login, ClientLogin, ProtocolLogin, FtpLogin), self._login),
+        }
 
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():
@@ -78,8 +89,10 @@ class Subdirectories:
             self._create_start(who, start)
         if usable_start_directory(self._namespace, who.user) == start:
             return {**value, "start": start}
-        self._audit.admin(f"a session of {who.user} starts in /, because the start directory {start} is not a "
-                          "directory that the user can enter or create")
+        self._audit.admin(
+            f"a session of {who.user} starts in /, because the start directory {start} is not a "
+            "directory that the user can enter or create"
+        )
         return value
 
     def _create_start(self, who: Principal, start: str) -> None:

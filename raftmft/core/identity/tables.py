@@ -137,18 +137,28 @@ _BAN_INDEXES = (
 
 # The sums over all homes and folders are in `clock`, because every commit writes that page anyway.
 _TOTALS = (
-    *(statement for column in ("files", "file_bytes", "partial_bytes") for statement in (
-        f"ALTER TABLE clock ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0",
-        f"UPDATE clock SET {column} = (SELECT coalesce(sum({column}), 0) FROM users) + "
-        f"(SELECT coalesce(sum({column}), 0) FROM folders)")),
-    *(statement for table in ("users", "folders") for statement in (
-        f"""CREATE TRIGGER {table}_counted AFTER UPDATE OF files, file_bytes, partial_bytes ON {table} BEGIN
+    *(
+        statement
+        for column in ("files", "file_bytes", "partial_bytes")
+        for statement in (
+            f"ALTER TABLE clock ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0",
+            f"UPDATE clock SET {column} = (SELECT coalesce(sum({column}), 0) FROM users) + "
+            f"(SELECT coalesce(sum({column}), 0) FROM folders)",
+        )
+    ),
+    *(
+        statement
+        for table in ("users", "folders")
+        for statement in (
+            f"""CREATE TRIGGER {table}_counted AFTER UPDATE OF files, file_bytes, partial_bytes ON {table} BEGIN
             UPDATE clock SET files = files + new.files - old.files,
             file_bytes = file_bytes + new.file_bytes - old.file_bytes,
             partial_bytes = partial_bytes + new.partial_bytes - old.partial_bytes; END""",
-        f"""CREATE TRIGGER {table}_uncounted AFTER DELETE ON {table} BEGIN
+            f"""CREATE TRIGGER {table}_uncounted AFTER DELETE ON {table} BEGIN
             UPDATE clock SET files = files - old.files, file_bytes = file_bytes - old.file_bytes,
-            partial_bytes = partial_bytes - old.partial_bytes; END""")),
+            partial_bytes = partial_bytes - old.partial_bytes; END""",
+        )
+    ),
 )
 
 _BY_EMAIL = "CREATE INDEX terms_by_email ON terms (lower(json_extract(fields, '$.email')), name)"
@@ -205,46 +215,79 @@ _WRONG_SECRETS = (
 )
 
 LAYOUTS = {
-    BASELINE: Layout(_LEVEL_1, [
-        Table("host_keys", "line", 3, is_configuration=True, is_rehearsed=True),
-        Table("bans", "network", 4, is_configuration=True, is_rehearsed=True),
-        Table("admin_tokens", "name", 5, is_configuration=True, is_rehearsed=True),
-        Table("users", "uid", 10, is_configuration=True, is_rehearsed=True),
-        Table("user_keys", "uid, fingerprint", 11, is_configuration=True, is_rehearsed=True),
-        Table("user_cas", "fingerprint", 12, is_configuration=True, is_rehearsed=True),
-        Table("revoked_proofs", "authority, what", 13, is_configuration=True, is_rehearsed=True),
-        Table("totp", "uid", 14, is_configuration=True, is_rehearsed=True),
-        Table("sessions", "id", 15, is_configuration=False, is_rehearsed=False)]),
-    ADMIN_PANEL: Layout(_LEVEL_3, [
-        Table("admins", "name", 1, is_configuration=True, is_rehearsed=True),
-        Table("sign_ins", "ticket", 2, is_configuration=False, is_rehearsed=True),
-        Table("provider", "since", 3, is_configuration=True, is_rehearsed=True)]),
-    SHARING: Layout(_LEVEL_4, [
-        Table("terms", "kind, name", 1, is_configuration=True, is_rehearsed=True),
-        Table("folders", "id", 2, is_configuration=True, is_rehearsed=True),
-        Table("memberships", "user, of_group", 3, is_configuration=True, is_rehearsed=True),
-        Table("grants", "kind, name, at, path", 4, is_configuration=True, is_rehearsed=True),
-        Table("staged", "plan, part", 5, is_configuration=False, is_rehearsed=False),
-        Table("guesses", "network, user", 6, is_configuration=False, is_rehearsed=False),
-        Table("offenders", "network", 7, is_configuration=False, is_rehearsed=True)]),
-    SAFE_TRASH: Layout(_LEVEL_7, [
-        Table("plans", "plan", 1, is_configuration=False, is_rehearsed=False),
-        Table("plan_steps", "step", 2, is_configuration=False, is_rehearsed=False)]),
+    BASELINE: Layout(
+        _LEVEL_1,
+        [
+            Table("host_keys", "line", 3, is_configuration=True, is_rehearsed=True),
+            Table("bans", "network", 4, is_configuration=True, is_rehearsed=True),
+            Table("admin_tokens", "name", 5, is_configuration=True, is_rehearsed=True),
+            Table("users", "uid", 10, is_configuration=True, is_rehearsed=True),
+            Table("user_keys", "uid, fingerprint", 11, is_configuration=True, is_rehearsed=True),
+            Table("user_cas", "fingerprint", 12, is_configuration=True, is_rehearsed=True),
+            Table("revoked_proofs", "authority, what", 13, is_configuration=True, is_rehearsed=True),
+            Table("totp", "uid", 14, is_configuration=True, is_rehearsed=True),
+            Table("sessions", "id", 15, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    ADMIN_PANEL: Layout(
+        _LEVEL_3,
+        [
+            Table("admins", "name", 1, is_configuration=True, is_rehearsed=True),
+            Table("sign_ins", "ticket", 2, is_configuration=False, is_rehearsed=True),
+            Table("provider", "since", 3, is_configuration=True, is_rehearsed=True),
+        ],
+    ),
+    SHARING: Layout(
+        _LEVEL_4,
+        [
+            Table("terms", "kind, name", 1, is_configuration=True, is_rehearsed=True),
+            Table("folders", "id", 2, is_configuration=True, is_rehearsed=True),
+            Table("memberships", "user, of_group", 3, is_configuration=True, is_rehearsed=True),
+            Table("grants", "kind, name, at, path", 4, is_configuration=True, is_rehearsed=True),
+            Table("staged", "plan, part", 5, is_configuration=False, is_rehearsed=False),
+            Table("guesses", "network, user", 6, is_configuration=False, is_rehearsed=False),
+            Table("offenders", "network", 7, is_configuration=False, is_rehearsed=True),
+        ],
+    ),
+    SAFE_TRASH: Layout(
+        _LEVEL_7,
+        [
+            Table("plans", "plan", 1, is_configuration=False, is_rehearsed=False),
+            Table("plan_steps", "step", 2, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
     FULL_BACKUPS: Layout(_LEVEL_9, [Table("restored_trees", "tree", is_configuration=False, is_rehearsed=True)]),
     EXPECTED_FILES: Layout(_LEVEL_10, [Table("last_logins", "uid", is_configuration=False, is_rehearsed=False)]),
-    WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
-        Table("api_keys", "id", is_configuration=True, is_rehearsed=False),
-        Table("ended_sessions", "number", is_configuration=False, is_rehearsed=False)]),
-    RELEASE_0_4: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
-        Table("recovery_codes", "uid, number", is_configuration=True, is_rehearsed=False)]),
-    RELEASE_0_5: Layout((*_LAST_USES, _IMPORTED_ACCOUNTS, *_KNOWN_NETWORKS, *_REFUSALS,
-                         *_REMOVED_SENDERS, *_WRONG_SECRETS, *_ACCOUNT_NAMES), [
-        Table("account_names", "name, since", is_configuration=False, is_rehearsed=True),
-        Table("network_logins", "network, uid", is_configuration=False, is_rehearsed=False),
-        Table("reported_bans", "network", is_configuration=False, is_rehearsed=False),
-        Table("last_uses", "uid", is_configuration=False, is_rehearsed=False),
-        Table("login_refusals", "id", is_configuration=False, is_rehearsed=False),
-        Table("wrong_secrets", "network, user, fingerprint", is_configuration=False, is_rehearsed=False),
-        Table("imported_accounts", "kind, name", is_configuration=False, is_rehearsed=False),
-        Table("removed_senders", "name, at", is_configuration=False, is_rehearsed=False)]),
+    WEB_ACCESS: Layout(
+        (*_LEVEL_11, *_API_KEYS),
+        [
+            Table("api_keys", "id", is_configuration=True, is_rehearsed=False),
+            Table("ended_sessions", "number", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    RELEASE_0_4: Layout(
+        (*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES),
+        [Table("recovery_codes", "uid, number", is_configuration=True, is_rehearsed=False)],
+    ),
+    RELEASE_0_5: Layout(
+        (
+            *_LAST_USES,
+            _IMPORTED_ACCOUNTS,
+            *_KNOWN_NETWORKS,
+            *_REFUSALS,
+            *_REMOVED_SENDERS,
+            *_WRONG_SECRETS,
+            *_ACCOUNT_NAMES,
+        ),
+        [
+            Table("account_names", "name, since", is_configuration=False, is_rehearsed=True),
+            Table("network_logins", "network, uid", is_configuration=False, is_rehearsed=False),
+            Table("reported_bans", "network", is_configuration=False, is_rehearsed=False),
+            Table("last_uses", "uid", is_configuration=False, is_rehearsed=False),
+            Table("login_refusals", "id", is_configuration=False, is_rehearsed=False),
+            Table("wrong_secrets", "network, user, fingerprint", is_configuration=False, is_rehearsed=False),
+            Table("imported_accounts", "kind, name", is_configuration=False, is_rehearsed=False),
+            Table("removed_senders", "name, at", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
 }

@@ -35,16 +35,24 @@ MAX_QUOTA_BYTES = 1 << 62
 MAX_SESSIONS = 1 << 31
 RENAMING = "renaming"
 """The setting that describes an unfinished rename (renaming/leftovers.py): a JSON list with the old name first."""
-_COLUMNS = ("uid, name, home, password_hash, quota_bytes, max_sessions, read_only, enabled, credential, files, "
-            "file_bytes, partial_bytes")
-ORDERS = {"name": "name COLLATE NOCASE", "files": "files", "used_bytes": "file_bytes + partial_bytes",
-          "quota_bytes": "quota_bytes", "sessions": "(SELECT count(*) FROM sessions WHERE uid = users.uid)",
-          "last_login": "(SELECT time_ms FROM last_logins WHERE uid = users.uid)"}
+_COLUMNS = (
+    "uid, name, home, password_hash, quota_bytes, max_sessions, read_only, enabled, credential, files, "
+    "file_bytes, partial_bytes"
+)
+ORDERS = {
+    "name": "name COLLATE NOCASE",
+    "files": "files",
+    "used_bytes": "file_bytes + partial_bytes",
+    "quota_bytes": "quota_bytes",
+    "sessions": "(SELECT count(*) FROM sessions WHERE uid = users.uid)",
+    "last_login": "(SELECT time_ms FROM last_logins WHERE uid = users.uid)",
+}
 _PERSON_CONTAINS = (
     "EXISTS (SELECT 1 FROM terms WHERE kind = 'user' AND terms.name = users.name AND ("
     "instr(lower(json_extract(fields, '$.email')), lower(?2)) OR "
     "instr(lower(json_extract(fields, '$.display_name')), lower(?2)) OR "
-    "instr(lower(json_extract(fields, '$.display_name')), lower(?3))))")
+    "instr(lower(json_extract(fields, '$.display_name')), lower(?3))))"
+)
 """SQLite lowers only ASCII, so ?3 is the text with capital initials."""
 
 
@@ -88,8 +96,9 @@ KeyRows = list[KeyRow]
 class Users:
     """The users and their keys, and the handlers that change them."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions, audit: AuditWriter
+    ) -> None:
         self._partials = partials
         self.names = AccountNames(state, namespace.profiles.catalog)
         self.forget_api_keys: Callable[[int], None] = lambda uid: None
@@ -102,8 +111,12 @@ class Users:
         """Ends a user's invitation and password resets, and returns their number."""
         self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
         self.handlers: Handlers = {
-            UserAdd: self.add, UserSet: self.set, UserRemove: self.remove, UserKeyAdd: self.add_key,
-            UserKeyRemove: self.remove_key}
+            UserAdd: self.add,
+            UserSet: self.set,
+            UserRemove: self.remove,
+            UserKeyAdd: self.add_key,
+            UserKeyRemove: self.remove_key,
+        }
 
     def get(self, name: str) -> UserRow | None:
         """Returns the user with this name, or None."""
@@ -118,9 +131,13 @@ class Users:
         """Returns the user's public keys, or an empty list for an unknown user."""
         rows = self._state.db.execute(
             "SELECT k.fingerprint, k.line, k.added_ms, k.sources, k.expires_ms FROM user_keys k "
-            "JOIN users u ON u.uid = k.uid WHERE u.name = ? ORDER BY k.added_ms, k.fingerprint", (name,))
-        return [KeyRow(fingerprint, line, added_ms, tuple(sources.split(",")) if sources else (), expires_ms)
-                for fingerprint, line, added_ms, sources, expires_ms in rows]
+            "JOIN users u ON u.uid = k.uid WHERE u.name = ? ORDER BY k.added_ms, k.fingerprint",
+            (name,),
+        )
+        return [
+            KeyRow(fingerprint, line, added_ms, tuple(sources.split(",")) if sources else (), expires_ms)
+            for fingerprint, line, added_ms, sources, expires_ms in rows
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserAdd) -> dict[str, Any]:
@@ -141,8 +158,17 @@ class Users:
         home = self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, uid, uid)
         state.db.execute(
             "INSERT INTO users VALUES (?,?,?,?,?,?,?,1,?,0,0,0)",
-            (uid, name, home, password_hash, command.quota_bytes, command.max_sessions, int(command.read_only),
-             FIRST_CREDENTIAL))
+            (
+                uid,
+                name,
+                home,
+                password_hash,
+                command.quota_bytes,
+                command.max_sessions,
+                int(command.read_only),
+                FIRST_CREDENTIAL,
+            ),
+        )
         for fingerprint, (line, limits) in keys.items():
             self._insert_key(uid, fingerprint, line, limits)
         self.names.added(uid, name)
@@ -162,13 +188,16 @@ class Users:
         for column in ("read_only", "enabled"):
             if (value := getattr(command, column)) is not None:
                 columns[column] = int(value)
-        words = ", ".join("password" if column == "password_hash" else f"{column}={value}"
-                          for column, value in columns.items())
+        words = ", ".join(
+            "password" if column == "password_hash" else f"{column}={value}" for column, value in columns.items()
+        )
         if "password_hash" in columns or columns.get("enabled", user.enabled) != user.enabled:
             columns["credential"] = user.credential + 1
         if columns:
-            self._state.db.execute(f"UPDATE users SET {', '.join(f'{column}=?' for column in columns)} WHERE uid=?",
-                                   (*columns.values(), user.uid))
+            self._state.db.execute(
+                f"UPDATE users SET {', '.join(f'{column}=?' for column in columns)} WHERE uid=?",
+                (*columns.values(), user.uid),
+            )
         self._audit.admin(f"user set {user.name}: {words or 'nothing'}", actor=command.actor)
         ended = self._sessions.end_by_password(user.uid, "password changed") if "password_hash" in columns else []
         if "password_hash" in columns or command.enabled is False:
@@ -206,8 +235,10 @@ class Users:
         line, fingerprint, limits = parse_key_line(command.key)
         known = self.keys(user.name)
         if any(key.fingerprint == fingerprint for key in known):
-            raise Refuse(Code.EXISTS, f"the user {user.name} has this key already ({fingerprint}); to change its "
-                                      "limits remove it first")
+            raise Refuse(
+                Code.EXISTS,
+                f"the user {user.name} has this key already ({fingerprint}); to change its limits remove it first",
+            )
         if len(known) >= MAX_KEYS:
             raise Refuse(Code.LIMIT, f"a user has at most {MAX_KEYS} keys")
         self._insert_key(user.uid, fingerprint, line, limits)
@@ -218,8 +249,9 @@ class Users:
     def remove_key(self, command: UserKeyRemove) -> dict[str, Any]:
         """Removes a public key from a user."""
         user = self._known(command.name)
-        done = self._state.db.execute("DELETE FROM user_keys WHERE uid = ? AND fingerprint = ?",
-                                      (user.uid, command.fingerprint))
+        done = self._state.db.execute(
+            "DELETE FROM user_keys WHERE uid = ? AND fingerprint = ?", (user.uid, command.fingerprint)
+        )
         if not done.rowcount:
             raise Refuse(Code.NOT_FOUND, f"the user {user.name} has no key {clipped(command.fingerprint, 64)}")
         self._bump(user.uid)
@@ -231,8 +263,9 @@ class Users:
         """Creates a user with an empty home and default settings. Writes no audit record."""
         self._check_released(name)
         home = self._namespace.add_root(is_home=True)
-        self._state.db.execute("INSERT INTO users VALUES (?,?,?,NULL,0,0,0,1,?,0,0,0)",
-                               (-home, name, home, FIRST_CREDENTIAL))
+        self._state.db.execute(
+            "INSERT INTO users VALUES (?,?,?,NULL,0,0,0,1,?,0,0,0)", (-home, name, home, FIRST_CREDENTIAL)
+        )
         self.names.added(-home, name)
 
     def write(self, name: str, fields: Fields, *, is_new: bool) -> Ids:
@@ -249,8 +282,10 @@ class Users:
         if "keys" in fields:
             db.execute("DELETE FROM user_keys WHERE uid = ?", (uid,))
             for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # accepts expired keys from exports
-                db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
-                           (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
+                db.execute(
+                    "INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
+                    (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms),
+                )
         if not is_new and (fields.get("enabled") is False or "password_hash" in fields or self._moves(name, fields)):
             self.end_password_tokens(uid)
         if fields.get("enabled") is False:
@@ -270,8 +305,9 @@ class Users:
         for key in self.keys(user.name):
             self.remove_key(UserKeyRemove(user.name, key.fingerprint, actor))
         if password_hash is not None:
-            self._state.db.execute("UPDATE users SET password_hash = ? WHERE uid = ?",
-                                   (_checked_hash(password_hash), user.uid))
+            self._state.db.execute(
+                "UPDATE users SET password_hash = ? WHERE uid = ?", (_checked_hash(password_hash), user.uid)
+            )
         self._bump(user.uid)
 
     def _check_released(self, name: str) -> None:
@@ -288,8 +324,10 @@ class Users:
         now_ms = self._state.access_ms
         if limits.expires_ms and limits.expires_ms <= now_ms:
             raise Refuse(Code.INVALID, f"the key {fingerprint} has expired already; it must expire in the future")
-        self._state.db.execute("INSERT INTO user_keys VALUES (?,?,?,?,?,?)",
-                               (uid, fingerprint, line, now_ms, ",".join(limits.sources), limits.expires_ms))
+        self._state.db.execute(
+            "INSERT INTO user_keys VALUES (?,?,?,?,?,?)",
+            (uid, fingerprint, line, now_ms, ",".join(limits.sources), limits.expires_ms),
+        )
 
     def _known(self, name: str) -> UserRow:
         user = self.get(name)
@@ -301,17 +339,30 @@ class Users:
         self._state.db.execute("UPDATE users SET credential = credential + 1 WHERE uid = ?", (uid,))
 
 
-def search_users(db: sqlite3.Connection, level: int, *, contains: str = "", after: str = "", limit: int = -1,
-                 sort: str = "", offset: int = 0) -> list[str]:
+def search_users(
+    db: sqlite3.Connection,
+    level: int,
+    *,
+    contains: str = "",
+    after: str = "",
+    limit: int = -1,
+    sort: str = "",
+    offset: int = 0,
+) -> list[str]:
     """Returns the users whose name, display name or address includes `contains`, or a page of them.
 
     They are ordered by name or by a key of ORDERS. This may read all users, so call it in a thread.
     """
     order = order_by(sort, ORDERS if level >= EXPECTED_FILES else {**ORDERS, "last_login": "NULL"}, "name")
     person = _PERSON_CONTAINS if level >= RELEASE_0_4 else "0"
-    return [name for name, in db.execute(
-        f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {person}) {order} "
-        "LIMIT ?4 OFFSET ?5", (after, contains, contains.title(), limit, offset))]
+    return [
+        name
+        for (name,) in db.execute(
+            f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {person}) {order} "
+            "LIMIT ?4 OFFSET ?5",
+            (after, contains, contains.title(), limit, offset),
+        )
+    ]
 
 
 def _user(row: tuple[Any, ...]) -> UserRow:

@@ -27,8 +27,17 @@ from raftmft.core.retention.enforcement.default_trash import DefaultTrash
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.wiring import Context, combine
 
-_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill,
-                 ApiKeyAdd, ApiKeyRevoke)
+_FOR_MANAGERS = (
+    UserAdd,
+    UserSet,
+    UserRemove,
+    UserKeyAdd,
+    UserKeyRemove,
+    UserTotp,
+    SessionKill,
+    ApiKeyAdd,
+    ApiKeyRevoke,
+)
 """A manager may use these commands only on the users of the groups that they manage."""
 
 
@@ -54,22 +63,45 @@ class IdentityDomain:
         self.bans = Bans(state, settings, audit)
         self.brute_force = BruteForceProtection(state, profiles.catalog, options, self.bans)
 
-        self.sessions = Sessions(state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options,
-                                 self.brute_force, audit)
+        self.sessions = Sessions(
+            state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options, self.brute_force, audit
+        )
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
         self.api_keys = ApiKeys(state, settings, self.sessions, audit)
         self.users.forget_api_keys = self.api_keys.forget_user
         self.staging = Staging(state, settings)
         self.default_trash = DefaultTrash(context, fs.namespace.gate)
-        self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
-                                            fs.tree_removal, options, self.brute_force.set_option, audit,
-                                            self.default_trash)
+        self.config_changes = ConfigChanges(
+            state,
+            fs.namespace,
+            self.users,
+            self.managers,
+            self.staging,
+            fs.tree_removal,
+            options,
+            self.brute_force.set_option,
+            audit,
+            self.default_trash,
+        )
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
         restored_trees = RestoredTrees(state, profiles.catalog, self.config_changes, audit)
 
-        self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
-                                self.bans, self.brute_force, self.sessions, self.users, self.staging,
-                                self.config_changes, self.plans, restored_trees)
+        self.handlers = combine(
+            self.admin_tokens,
+            self.admins,
+            self.sign_ins,
+            self.host_keys,
+            self.user_cas,
+            self.totp,
+            self.bans,
+            self.brute_force,
+            self.sessions,
+            self.users,
+            self.staging,
+            self.config_changes,
+            self.plans,
+            restored_trees,
+        )
         self.handlers |= combine(self.api_keys, self.default_trash)
         self.handlers[UserAdd] = self.default_trash.with_update(self.handlers[UserAdd])
         for kind in _FOR_MANAGERS:

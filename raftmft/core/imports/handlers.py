@@ -93,9 +93,19 @@ class Imports:
         if not self._registry.has(INSPECT):
             return None
         location = self.tree(entry.tree)[0] + path_text(entry.path)
-        return self._screening.case_of(RestorePut(
-            entry.tree, location, location, entry.kind, entry.mode, entry.mtime, max(entry.tree, 0),
-            entry.manifest if entry.has_content else Manifest(entry.size), entry.digest))
+        return self._screening.case_of(
+            RestorePut(
+                entry.tree,
+                location,
+                location,
+                entry.kind,
+                entry.mode,
+                entry.mtime,
+                max(entry.tree, 0),
+                entry.manifest if entry.has_content else Manifest(entry.size),
+                entry.digest,
+            )
+        )
 
     def quota(self, tree: int) -> Quota:
         """Returns the limits and usage of a home or folder. Raises Refuse if it does not exist."""
@@ -105,8 +115,11 @@ class Imports:
     def tree(self, tree: int) -> tuple[str, int]:
         """Returns the name and the root of a home or folder."""
         row: tuple[str, int] | None = self._state.db.execute(
-            "SELECT '/' || name, home FROM users WHERE uid = ?" if tree > 0 else
-            "SELECT '/:' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+            "SELECT '/' || name, home FROM users WHERE uid = ?"
+            if tree > 0
+            else "SELECT '/:' || name, id FROM folders WHERE id = ?",
+            (tree,),
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NO_USER, "the user or folder was removed during the import")
         return row
@@ -120,8 +133,9 @@ class Imports:
         parent, inode, kind, missing = root, root, DIRECTORY, 0
         for depth, name in enumerate(entry.path):
             if kind != DIRECTORY:
-                raise Refuse(Code.NOT_A_DIRECTORY,
-                             f"{text_of(entry.path[depth - 1])} is not a directory in the cluster")
+                raise Refuse(
+                    Code.NOT_A_DIRECTORY, f"{text_of(entry.path[depth - 1])} is not a directory in the cluster"
+                )
             parent, (inode, kind) = inode, self._namespace.lookup(inode, name) or (0, DIRECTORY)
             if not inode:
                 missing = len(entry.path) - depth - 1
@@ -136,10 +150,15 @@ class Imports:
             return Plan(SUPERSEDED if was_imported else NEEDS_DIGEST, *place)
 
         version, size, digest, target, mode, mtime, names = self._state.db.execute(
-            "SELECT version, size, digest, target, mode, mtime, nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
+            "SELECT version, size, digest, target, mode, mtime, nlink FROM inodes WHERE id = ?", (inode,)
+        ).fetchone()
         has_attributes = (mode, mtime) == (entry.mode, entry.mtime)
-        is_touched = (self._settings.level >= RELEASE_0_5 and record is not None and record.inode == inode
-                      and not self.records.is_untouched(record))
+        is_touched = (
+            self._settings.level >= RELEASE_0_5
+            and record is not None
+            and record.inode == inode
+            and not self.records.is_untouched(record)
+        )
         if kind == entry.kind == DIRECTORY:
             if is_touched:
                 return Plan(SUPERSEDED, *place)
@@ -149,8 +168,9 @@ class Imports:
             return Plan(SUPERSEDED, *place)
         if lacks_digest and ((kind == FILE and size == entry.size) or (record is not None and not is_own)):
             return Plan(NEEDS_DIGEST, *place)
-        is_same = kind == entry.kind and (target == entry.target if kind == LINK else
-                                          not lacks_digest and digest == entry.digest)
+        is_same = kind == entry.kind and (
+            target == entry.target if kind == LINK else not lacks_digest and digest == entry.digest
+        )
         if is_own and is_same:
             return Plan(UNCHANGED if has_attributes else CHANGED, *place, inode)
         if is_own and kind == entry.kind:
@@ -166,8 +186,9 @@ class Imports:
         target, mode = self._state.db.execute("SELECT target, mode FROM inodes WHERE id = ?", (plan.inode,)).fetchone()
         changes = [f"mode {mode:o} to {entry.mode:o}"] * (mode != entry.mode)
         if plan.is_written:
-            changes.append(f"target {clipped(text_of(target))} to {clipped(text_of(entry.target))}" if target else
-                           "content")
+            changes.append(
+                f"target {clipped(text_of(target))} to {clipped(text_of(entry.target))}" if target else "content"
+            )
         return {"result": CHANGED, "detail": ", ".join(changes) or "time"}
 
     def check_idle(self, plan: Plan, name: bytes) -> None:
@@ -175,8 +196,10 @@ class Imports:
         state = self._state
         if is_busy(state, plan.parent, name, plan.inode):
             raise Refuse(Code.CONFLICT, BUSY)
-        if state.cache.may_have_rows["partials"] and state.db.execute(
-                "SELECT 1 FROM partials WHERE parent = ? AND name = ?", (plan.parent, name)).fetchone():
+        if (
+            state.cache.may_have_rows["partials"]
+            and state.db.execute("SELECT 1 FROM partials WHERE parent = ? AND name = ?", (plan.parent, name)).fetchone()
+        ):
             raise Refuse(Code.CONFLICT, "an interrupted upload has this name; see raftmft file unfinished")
 
     def _check_writable(self, entry: ImportEntry, plan: Plan) -> None:
@@ -247,7 +270,8 @@ class Imports:
         state, namespace, manifest, name = self._state, self._namespace, entry.manifest, entry.path[-1]
         if entry.kind == FILE:
             self._fs.uploads.check_content(
-                manifest, self._settings.placement if entry.placement is None else entry.placement)
+                manifest, self._settings.placement if entry.placement is None else entry.placement
+            )
             self._admission.store(version_of(entry, plan))
             if plan.inode:
                 return plan.inode
@@ -256,8 +280,9 @@ class Imports:
         parent = self._make_parents(entry, plan) if plan.missing else plan.parent
         if entry.kind != FILE:
             namespace.add_inode(entry.kind, entry.mode, entry.tree, max(entry.tree, 0), entry.target)
-            state.db.execute("UPDATE inodes SET atime = ?, mtime = ? WHERE id = ?",
-                             (entry.atime, entry.mtime, state.index))
+            state.db.execute(
+                "UPDATE inodes SET atime = ?, mtime = ? WHERE id = ?", (entry.atime, entry.mtime, state.index)
+            )
         namespace.add_name(parent, name, state.index, entry.kind)
         if entry.kind == LINK:
             namespace.symlinks.add(state.index, is_old=True)
@@ -274,20 +299,40 @@ class Imports:
         if entry.kind != DIRECTORY:
             self._gate.check(inode)
         self._gate.history.changing(inode)
-        self._state.db.execute("UPDATE inodes SET mode = ?, atime = ?, mtime = ?, ctime = ? WHERE id = ?",
-                               (entry.mode, entry.atime, entry.mtime, self._state.now_s, inode))
+        self._state.db.execute(
+            "UPDATE inodes SET mode = ?, atime = ?, mtime = ?, ctime = ? WHERE id = ?",
+            (entry.mode, entry.atime, entry.mtime, self._state.now_s, inode),
+        )
 
     def audit(self, entry: ImportEntry, plan: Plan, outcome: str) -> None:
         """Writes the audit record of an entry."""
-        self._audit.record(IMPORT, user=clipped(entry.actor) or None, path=plan.tree_name + path_text(entry.path),
-                           target=text_of(entry.target) or None, size=entry.size if entry.kind == FILE else None,
-                           digest=entry.digest, outcome=outcome)
+        self._audit.record(
+            IMPORT,
+            user=clipped(entry.actor) or None,
+            path=plan.tree_name + path_text(entry.path),
+            target=text_of(entry.target) or None,
+            size=entry.size if entry.kind == FILE else None,
+            digest=entry.digest,
+            outcome=outcome,
+        )
 
 
 def version_of(entry: ImportEntry, plan: Plan) -> Version:
     """Returns the version that a file's entry writes, once inspection has accepted it."""
-    return Version(Source(origins.IMPORT), entry.tree, entry.path[-1], entry.manifest, entry.digest, max(entry.tree, 0),
-                   entry.mode, entry.atime, entry.mtime, plan.inode, plan.replaced_bytes, is_inspected=True)
+    return Version(
+        Source(origins.IMPORT),
+        entry.tree,
+        entry.path[-1],
+        entry.manifest,
+        entry.digest,
+        max(entry.tree, 0),
+        entry.mode,
+        entry.atime,
+        entry.mtime,
+        plan.inode,
+        plan.replaced_bytes,
+        is_inspected=True,
+    )
 
 
 def identity_of(entry: ImportEntry) -> bytes:
@@ -305,13 +350,24 @@ def _check_shape(entry: ImportEntry) -> None:
         has_its_content = manifest == Manifest(0) and not entry.stored
     elif entry.placement is None:
         has_its_content = manifest.size == size <= MAX_INLINE_BYTES and len(entry.stored) in (
-            size, size + ENCRYPTION_BYTES)
+            size,
+            size + ENCRYPTION_BYTES,
+        )
     else:
         has_its_content = manifest.size == size and manifest.depth <= 1 and not entry.stored
-    is_sound = (entry.kind in WORDS and has_its_content and 0 <= entry.mode <= PERMISSION_BITS and size >= 0
-                and (entry.kind == FILE or not (size or entry.digest or entry.has_content))
-                and bool(target) == (entry.kind == LINK) and b"\0" not in target and len(target) <= MAX_PATH_BYTES
-                and 0 <= entry.atime < MAX_TIME_S and 0 <= entry.mtime < MAX_TIME_S
-                and len(entry.digest) <= MAX_DIGEST_CHARS and len(entry.stamp) <= MAX_STAMP_CHARS)
+    is_sound = (
+        entry.kind in WORDS
+        and has_its_content
+        and 0 <= entry.mode <= PERMISSION_BITS
+        and size >= 0
+        and (entry.kind == FILE or not (size or entry.digest or entry.has_content))
+        and bool(target) == (entry.kind == LINK)
+        and b"\0" not in target
+        and len(target) <= MAX_PATH_BYTES
+        and 0 <= entry.atime < MAX_TIME_S
+        and 0 <= entry.mtime < MAX_TIME_S
+        and len(entry.digest) <= MAX_DIGEST_CHARS
+        and len(entry.stamp) <= MAX_STAMP_CHARS
+    )
     if not is_sound:
         raise Refuse(Code.INVALID, "the entry to import is malformed")

@@ -24,8 +24,7 @@ _BELOW = "tree = :tree AND path >= :top AND path < :end AND (path = :top OR path
 
 
 class Record(NamedTuple):
-    """`inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and mtime.
-    """
+    """`inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and mtime."""
 
     inode: int
     version: int
@@ -53,8 +52,9 @@ class ImportRecords:
 
     def get(self, tree: int, path: Path) -> Record | None:
         """Returns the record of a path, or None."""
-        row = self._state.db.execute("SELECT inode, version, stamp, identity FROM imported WHERE tree = ? AND path = ?",
-                                     (tree, b"/".join(path))).fetchone()
+        row = self._state.db.execute(
+            "SELECT inode, version, stamp, identity FROM imported WHERE tree = ? AND path = ?", (tree, b"/".join(path))
+        ).fetchone()
         return None if row is None else Record(*row)
 
     def put(self, tree: int, path: Path, record: Record) -> None:
@@ -71,23 +71,35 @@ class ImportRecords:
         The mtime of a directory does not count, because it changes with the entries.
         """
         kind, mtime, digest, target, version, names, mode = self._state.db.execute(
-            "SELECT kind, mtime, digest, target, version, nlink, mode FROM inodes WHERE id = ?",
-            (record.inode,)).fetchone()
+            "SELECT kind, mtime, digest, target, version, nlink, mode FROM inodes WHERE id = ?", (record.inode,)
+        ).fetchone()
         stamp = Stamp.parse(record.stamp)
-        return (not stamp.source or stamp.mode == mode) and (kind == DIRECTORY or (
-            version == record.version and names == 1 and identity(kind, mtime, digest, target) == record.identity))
+        return (not stamp.source or stamp.mode == mode) and (
+            kind == DIRECTORY
+            or (version == record.version and names == 1 and identity(kind, mtime, digest, target) == record.identity)
+        )
 
     def is_imported(self, tree: int, path: Path, inode: int) -> bool:
         """Returns whether the file at this path has the content that an import put there."""
-        return self._state.db.execute(
-            "SELECT 1 FROM imported r JOIN inodes i ON i.id = r.inode AND i.version = r.version "
-            "WHERE tree = ? AND path = ? AND r.inode = ?", (tree, b"/".join(path), inode)).fetchone() is not None
+        return (
+            self._state.db.execute(
+                "SELECT 1 FROM imported r JOIN inodes i ON i.id = r.inode AND i.version = r.version "
+                "WHERE tree = ? AND path = ? AND r.inode = ?",
+                (tree, b"/".join(path), inode),
+            ).fetchone()
+            is not None
+        )
 
     def compare(self, tree: int, keys: Sequence[bytes], stamps: Sequence[str], *, restores: bool) -> Comparison:
         """Compares the stamps of at most 500 paths with the records. With `restores`, superseded paths are pending."""
-        found = {path: (stamp, is_intact) for path, stamp, is_intact in self._state.db.execute(
-            "SELECT path, stamp, i.nlink > 0 AND i.version = r.version FROM imported r LEFT JOIN inodes i ON "
-            f"i.id = r.inode WHERE tree = ? AND path IN ({','.join('?' * len(keys))})", (tree, *keys))}
+        found = {
+            path: (stamp, is_intact)
+            for path, stamp, is_intact in self._state.db.execute(
+                "SELECT path, stamp, i.nlink > 0 AND i.version = r.version FROM imported r LEFT JOIN inodes i ON "
+                f"i.id = r.inode WHERE tree = ? AND path IN ({','.join('?' * len(keys))})",
+                (tree, *keys),
+            )
+        }
         pending, foreign, superseded = [], [], 0
         for position, key in enumerate(keys):
             text, is_intact = found.get(key, ("", False))
@@ -110,29 +122,40 @@ class ImportRecords:
         return self._state.db.execute(
             f"SELECT path, stamp, kind, CASE kind WHEN {FILE} THEN size ELSE 0 END FROM imported r LEFT JOIN inodes i "
             "ON i.id = r.inode WHERE tree = :tree AND path > :first AND path < :end ORDER BY path DESC LIMIT :limit",
-            {**bounds, "end": min(before, bounds["end"]) or bounds["end"], "limit": limit}).fetchall()
+            {**bounds, "end": min(before, bounds["end"]) or bounds["end"], "limit": limit},
+        ).fetchall()
 
     def page(self, tree: int, top: Path, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Returns the next keys at or below `top`, each with whether the cluster still has what was imported there."""
         return self._state.db.execute(
             "SELECT path, coalesce(i.nlink > 0 AND i.version = r.version, 0) FROM imported r LEFT JOIN inodes i ON "
             "i.id = r.inode WHERE tree = :tree AND path > max(:after, :first) AND path < :end ORDER BY path "
-            "LIMIT :limit", {**_range(tree, top), "after": after, "limit": limit}).fetchall()
+            "LIMIT :limit",
+            {**_range(tree, top), "after": after, "limit": limit},
+        ).fetchall()
 
     def keep(self, tree: int) -> None:
         """Keeps the records of a tree for KEPT_DAYS from now."""
-        self._state.db.execute("INSERT OR REPLACE INTO imports VALUES (?,?)",
-                               (tree, self._state.now_ms + KEPT_DAYS * 86_400_000))
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO imports VALUES (?,?)", (tree, self._state.now_ms + KEPT_DAYS * 86_400_000)
+        )
 
     def sweep(self) -> bool:
         """Deletes a bounded number of expired records. Returns whether there may be more."""
         db = self._state.db
-        row = db.execute("SELECT tree FROM imports WHERE until_ms <= ? ORDER BY until_ms, tree LIMIT 1",
-                         (self._state.now_ms,)).fetchone()
+        row = db.execute(
+            "SELECT tree FROM imports WHERE until_ms <= ? ORDER BY until_ms, tree LIMIT 1", (self._state.now_ms,)
+        ).fetchone()
         if row is None:
             return False
-        if db.execute("DELETE FROM imported WHERE tree = ?1 AND path IN (SELECT path FROM imported WHERE tree = ?1 "
-                      "ORDER BY path LIMIT ?2)", (row[0], ROWS_AT_ONCE)).rowcount < ROWS_AT_ONCE:
+        if (
+            db.execute(
+                "DELETE FROM imported WHERE tree = ?1 AND path IN (SELECT path FROM imported WHERE tree = ?1 "
+                "ORDER BY path LIMIT ?2)",
+                (row[0], ROWS_AT_ONCE),
+            ).rowcount
+            < ROWS_AT_ONCE
+        ):
             db.execute("DELETE FROM imports WHERE tree = ?", row)
         return True
 

@@ -98,7 +98,13 @@ class ImportRemovals:
             namespace.drop_name(parent, path[-1])
             db.execute("DELETE FROM inodes WHERE id = ?", (inode,))
         self._imports.records.delete(command.tree, path)
-        self._audit.record(IMPORT, user=clipped(command.actor) or None, target=text_of(target) or None,
-                           path=self._imports.tree(command.tree)[0] + path_text(path),
-                           size=size if kind == FILE else None, digest=digest, outcome=f"{WORDS[kind]} removed")
+        self._audit.record(
+            IMPORT,
+            user=clipped(command.actor) or None,
+            target=text_of(target) or None,
+            path=self._imports.tree(command.tree)[0] + path_text(path),
+            size=size if kind == FILE else None,
+            digest=digest,
+            outcome=f"{WORDS[kind]} removed",
+        )
         return [REMOVED, ""]

@@ -19,7 +19,11 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    RELEASE_0_4: Layout(_LEVEL_13, [
-        Table("imports", "tree", is_configuration=False, is_rehearsed=True),
-        Table("imported", "tree, path", is_configuration=False, is_rehearsed=False)]),
+    RELEASE_0_4: Layout(
+        _LEVEL_13,
+        [
+            Table("imports", "tree", is_configuration=False, is_rehearsed=True),
+            Table("imported", "tree, path", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
 }

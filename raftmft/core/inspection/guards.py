@@ -29,14 +29,21 @@ _HOLDS = "a file in the directory waits for its inspection; try again later"
 class Guards:
     """The wrappers. `handlers` replace the corresponding handlers of `inner`, and call them."""
 
-    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection,
-                 inner: Handlers) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection, inner: Handlers
+    ) -> None:
         self._state, self._namespace, self._uploads, self._inspection = state, namespace, uploads, inspection
         self._scope, self._held, self._inner = inspection.scope, inspection.pending, dict(inner)
         self._moves = Moves(state, namespace)
         self.handlers: Handlers = {
-            Rename: self._rename, ScreenedRename: self._inspected, Link: self._link, Symlink: self._symlink,
-            SetStat: self._setstat, Remove: self._remove, Rmdir: self._rmdir}
+            Rename: self._rename,
+            ScreenedRename: self._inspected,
+            Link: self._link,
+            Symlink: self._symlink,
+            SetStat: self._setstat,
+            Remove: self._remove,
+            Rmdir: self._rmdir,
+        }
 
     def case_of_rename(self, command: Rename) -> Case | None:
         """Returns the case of a rename that was rejected as UNINSPECTED, or None if it cannot be resolved."""
@@ -53,8 +60,9 @@ class Guards:
             return self._inner[Rename](command)
         principal, source, target = self._ends(command)
         if (row := self._held.own(principal.user, command.source, follow=False)) is not None and source.kind is None:
-            return self._rename_pending(row, principal, source._replace(inode=row.id, kind=FILE), target,
-                                        command.replace)
+            return self._rename_pending(
+                row, principal, source._replace(inode=row.id, kind=FILE), target, command.replace
+            )
         self._moves.check(principal, source, target, replace=command.replace)
         for resolved in (source, target):
             self._uploads.check_settled(resolved.parent, resolved.name)
@@ -64,8 +72,10 @@ class Guards:
         case = self._scope.of_move(principal, source, target)
         if case.rules:
             if source.kind != FILE:
-                raise Refuse(Code.CONFLICT, "files are inspected there; move them one by one"
-                             if source.kind == DIRECTORY else _NO_LINK)
+                raise Refuse(
+                    Code.CONFLICT,
+                    "files are inspected there; move them one by one" if source.kind == DIRECTORY else _NO_LINK,
+                )
             verdict = screened.verdict if screened is not None and screened.version == case.version else Verdict()
             if verdict.rule:
                 return self._inspection.refuse(principal, case, verdict)
@@ -74,8 +84,9 @@ class Guards:
             self._inspection.accept(principal, case)
         return self._inner[Rename](command)
 
-    def _rename_pending(self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved,
-                        replace: bool) -> Value:
+    def _rename_pending(
+        self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved, replace: bool
+    ) -> Value:
         self._moves.check(principal, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
@@ -84,10 +95,12 @@ class Guards:
         self._uploads.check_not_pending(target.parent, target.name)
         if source.rule != target.rule:
             self._moves.carry(principal, source, target)
-        self._inspection.record(principal, self._inspection.case_of_pending(row), "renamed while held",
-                                path_text(target.path))
-        self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
-                               (target.parent, target.name, row.id))
+        self._inspection.record(
+            principal, self._inspection.case_of_pending(row), "renamed while held", path_text(target.path)
+        )
+        self._state.db.execute(
+            "UPDATE held SET parent = ?, name = ? WHERE id = ?", (target.parent, target.name, row.id)
+        )
         self._held.record_uploader(row.id, principal.user, target.parent, target.name)
         self._namespace.fresh.renamed(principal, row.id, row.name, target.name)
         self._inspection.check_release(row.id)
@@ -113,8 +126,10 @@ class Guards:
             return self._inner[SetStat](command)
         (principal, row, resolved), columns = own, columns_of(command.attrs)
         if not resolved.rights & ATTRIBUTES:  # as in fs/name_changes.py
-            need(resolved.rights,
-                 ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
+            need(
+                resolved.rights,
+                ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE,
+            )
             columns.pop("mode", None)
         check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size not in (None, row.size):
@@ -145,11 +160,13 @@ class Guards:
             return None
         principal = writer(self._state, command.session)
         row = self._held.own(principal.user, command.path, follow=follow)
-        return None if row is None else (
-            principal, row, self._namespace.find(principal.user, command.path, follow=follow))
+        return (
+            None if row is None else (principal, row, self._namespace.find(principal.user, command.path, follow=follow))
+        )
 
     def _ends(self, command: Rename | Link) -> tuple[Principal, Resolved, Resolved]:
         principal = writer(self._state, command.session)
-        source, target = (self._namespace.find(principal.user, path, follow=False)
-                          for path in (command.source, command.target))
+        source, target = (
+            self._namespace.find(principal.user, path, follow=False) for path in (command.source, command.target)
+        )
         return principal, source, target

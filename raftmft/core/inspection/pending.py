@@ -28,8 +28,10 @@ MAX_PENDING = 10_000
 """The maximum number of pending files. When it is reached, clients must wait for their verdicts."""
 NOWHERE = -1 << 62
 """The `parent` of a rescued file (pulls/rescued.py), which waits for its job instead of a verdict."""
-_SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
-           "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")
+_SELECT = (
+    "SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
+    "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)"
+)
 
 
 class PendingFile(NamedTuple):
@@ -75,8 +77,14 @@ class PendingFile(NamedTuple):
     @property
     def publish(self) -> Publish:
         """The command that publishes the file."""
-        return Publish(self.session, self.id, Manifest(self.size, self.depth, self.ids), 0, self.digest,
-                       Attrs(mode=self.mode, atime=self.atime, mtime=self.mtime))
+        return Publish(
+            self.session,
+            self.id,
+            Manifest(self.size, self.depth, self.ids),
+            0,
+            self.digest,
+            Attrs(mode=self.mode, atime=self.atime, mtime=self.mtime),
+        )
 
     @property
     def entry(self) -> Entry:
@@ -121,7 +129,10 @@ class PendingFiles:
             return 0, 0, ""
         ((count, since_ms, error),) = self._rows(
             "SELECT count(*), min(since_ms), (SELECT error FROM held WHERE error != '' AND parent != ?2 ORDER BY id "
-            "DESC LIMIT 1) FROM held WHERE (error != '' OR since_ms < ?1) AND parent != ?2", before_ms, NOWHERE)
+            "DESC LIMIT 1) FROM held WHERE (error != '' OR since_ms < ?1) AND parent != ?2",
+            before_ms,
+            NOWHERE,
+        )
         return count, since_ms or 0, error or ""
 
     def get(self, number: int) -> PendingFile | None:
@@ -156,8 +167,9 @@ class PendingFiles:
         return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, principal: Principal, where: tuple[int, bytes], upload: Upload, command: Publish,
-            passed: tuple[int, ...]) -> None:
+    def add(
+        self, principal: Principal, where: tuple[int, bytes], upload: Upload, command: Publish, passed: tuple[int, ...]
+    ) -> None:
         """Adds a pending file at `where`, which is (parent, name). Its ID is the current Raft index. Raises Refuse.
 
         The caller has tried to publish the upload, which has checked the rights and the number of files.
@@ -167,10 +179,20 @@ class PendingFiles:
         space = Space(self._admission.quota(place.tree), command.manifest.size)
         number = self._admission.store(version._replace(needed_rights=0), space)
         self.set(number, nlink=0)
-        state.db.execute("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
-                         "VALUES (?,?,?,?,?,?,?,?,?,'')",
-                         (number, *where, principal.session, principal.member, principal.address, principal.user,
-                          json.dumps(passed), state.now_ms))
+        state.db.execute(
+            "INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
+            "VALUES (?,?,?,?,?,?,?,?,?,'')",
+            (
+                number,
+                *where,
+                principal.session,
+                principal.member,
+                principal.address,
+                principal.user,
+                json.dumps(passed),
+                state.now_ms,
+            ),
+        )
         self.record_uploader(number, principal.user, *where)
         self.is_stirred = True
 
@@ -178,27 +200,43 @@ class PendingFiles:
         """Adds a rescued file. It counts toward no quota, and outlives the user."""
         number = self._admission.store(Version(Source(RESCUE, user), 0, name, content, digest), Space(NO_QUOTA, 0))
         self.set(number, nlink=0)
-        self._rows("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
-                   "VALUES (?,?,?,0,?,'',?,'[]',?,?)", number, NOWHERE, name, member, user, self._state.now_ms, reason)
+        self._rows(
+            "INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
+            "VALUES (?,?,?,0,?,'',?,'[]',?,?)",
+            number,
+            NOWHERE,
+            name,
+            member,
+            user,
+            self._state.now_ms,
+            reason,
+        )
 
     def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:
         """Stores the user's current groups and mount with a pending file."""
         if self._settings.level >= SAFE_TRASH:
-            self._rows("UPDATE held SET uploader = ? WHERE id = ?",
-                       uploaders.describe(self._namespace, user, parent, name), number)
+            self._rows(
+                "UPDATE held SET uploader = ? WHERE id = ?",
+                uploaders.describe(self._namespace, user, parent, name),
+                number,
+            )
 
     def removing_user(self, user: str, uid: int) -> None:
         """Before a user is removed, records the uploader of their files that have been pending since before level 7."""
         if self._settings.level >= SAFE_TRASH:
             for number, parent, name in self._rows(
-                    "SELECT id, parent, name FROM held CROSS JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
-                    "AND EXISTS (SELECT 1 FROM inodes WHERE id = held.parent)", uid):
+                "SELECT id, parent, name FROM held CROSS JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
+                "AND EXISTS (SELECT 1 FROM inodes WHERE id = held.parent)",
+                uid,
+            ):
                 self.record_uploader(number, user, parent, name)
 
     def set(self, number: int, **columns: Any) -> None:
         """Updates attributes of a file's inode."""
-        self._state.db.execute(f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
-                               (*columns.values(), number))
+        self._state.db.execute(
+            f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+            (*columns.values(), number),
+        )
 
     def drop(self, row: PendingFile) -> None:
         """Deletes a pending file and frees its quota."""
@@ -209,8 +247,9 @@ class PendingFiles:
             self.on_drop(row.session, row.user)
 
     def _uploader(self, row: PendingFile) -> str:
-        rows = self._rows("SELECT uploader FROM held WHERE id = ?",
-                          row.id) if self._settings.level >= SAFE_TRASH else []
+        rows = (
+            self._rows("SELECT uploader FROM held WHERE id = ?", row.id) if self._settings.level >= SAFE_TRASH else []
+        )
         return str(rows[0][0]) if rows else ""
 
     def _one(self, where: str, *values: Any) -> PendingFile | None:

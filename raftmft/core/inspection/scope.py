@@ -36,8 +36,7 @@ _BELOW = """WITH RECURSIVE below(id, name, parent) AS (SELECT ?, x'', 0 UNION AL
 
 
 class Case(NamedTuple):
-    """Content, and the rules that still have to accept it. `version` is the file's version if it is already published.
-    """
+    """Content, and the rules that still have to accept it. `version` is the file's version if it is already published."""
 
     rules: list[Rule]
     facts: Facts
@@ -60,8 +59,9 @@ class Scope:
         """Whether any inspection rule is enabled."""
         return self._registry.has(INSPECT)
 
-    def of_upload(self, principal: Principal, upload: Upload, content: Manifest, digest: str,
-                  sent_names: Sequence[bytes] = ()) -> Case:
+    def of_upload(
+        self, principal: Principal, upload: Upload, content: Manifest, digest: str, sent_names: Sequence[bytes] = ()
+    ) -> Case:
         """Returns the case of an upload. The content will be visible under all names of the file, so the rules for each
         of those names apply. `sent_names` are those of an upload that has not begun yet.
         """
@@ -71,18 +71,33 @@ class Scope:
         if sent_names:
             facts = with_sent_names(facts, sent_names)
         file = upload.file or (self._namespace.lookup(parent, name) or (0,))[0]
-        rows = self._state.db.execute("SELECT parent, name FROM dentries WHERE inode = ? LIMIT ?",
-                                      (file, MAX_NAMES + 1)).fetchall()
+        rows = self._state.db.execute(
+            "SELECT parent, name FROM dentries WHERE inode = ? LIMIT ?", (file, MAX_NAMES + 1)
+        ).fetchall()
         tree, has_paths = "/" + facts["file"].split("/")[1], self._registry.has(SCOPED)
-        each = [*self._aliases(facts), *(facts | {"name": text_of(row[1])} | (
-            {"file": tree + path_text((*self._namespace.gate.path_of(row[0]), row[1]))} if has_paths else {})
-            for row in rows[:MAX_NAMES_WITH_PATHS if has_paths else None] if row != (parent, name))]
-        is_unknown = has_paths and (len(rows) > MAX_NAMES_WITH_PATHS or any(  # a very long path is cut off
-            len(one["file"].encode()) > MAX_PATH_BYTES for one in each))
+        each = [
+            *self._aliases(facts),
+            *(
+                facts
+                | {"name": text_of(row[1])}
+                | ({"file": tree + path_text((*self._namespace.gate.path_of(row[0]), row[1]))} if has_paths else {})
+                for row in rows[: MAX_NAMES_WITH_PATHS if has_paths else None]
+                if row != (parent, name)
+            ),
+        ]
+        is_unknown = has_paths and (
+            len(rows) > MAX_NAMES_WITH_PATHS
+            or any(  # a very long path is cut off
+                len(one["file"].encode()) > MAX_PATH_BYTES for one in each
+            )
+        )
         if len(rows) > MAX_NAMES or is_unknown:
-            found = {rule.name: rule for one in self._aliases(facts)
-                     for rule in self._registry.reaching(INSPECT, one | {"file": "/" + one["file"].split("/")[1]})
-                     if not self._registry.unmet(without(rule, *SELECTION), one)}
+            found = {
+                rule.name: rule
+                for one in self._aliases(facts)
+                for rule in self._registry.reaching(INSPECT, one | {"file": "/" + one["file"].split("/")[1]})
+                if not self._registry.unmet(without(rule, *SELECTION), one)
+            }
         else:
             found = {rule.name: rule for one in each for rule in self._matching(one)}
         return Case([found[one] for one in sorted(found)], facts, content)
@@ -90,13 +105,15 @@ class Scope:
     def may_apply(self, principal: Principal, target: Resolved) -> bool:
         """Returns whether a rule matches an upload to this name for some size of the file."""
         return self.is_on and any(
-            self._matching(one, *SIZES) for one in self._aliases(self._facts(principal, path_text(target.path), 0)))
+            self._matching(one, *SIZES) for one in self._aliases(self._facts(principal, path_text(target.path), 0))
+        )
 
     def of_move(self, principal: Principal, source: Resolved, target: Resolved) -> Case:
         """Returns the case of a rename or hard link: the rules that match the new name but not the old one."""
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
-        before, after = (self._facts(principal, path_text(resolved.path), content.size)
-                         for resolved in (source, target))
+        before, after = (
+            self._facts(principal, path_text(resolved.path), content.size) for resolved in (source, target)
+        )
         if source.name == target.name:
             after = with_sent_names(after, sent_names_of(before))
         # Nothing is moved into private storage, and a file that leaves it is inspected like any other.
@@ -111,8 +128,9 @@ class Scope:
             has_paths = any(is_scoped(rule.spec) for rule in among)
             for inode, name, kind, size, parent in self.below(source.inode)[1:]:
                 path = paths[inode] = f"{paths[parent]}/{text_of(name)}" if has_paths else ""
-                own = with_sent_names({"name": text_of(name), "size": size},
-                                      self._namespace.sent_names.of_file(inode, name))
+                own = with_sent_names(
+                    {"name": text_of(name), "size": size}, self._namespace.sent_names.of_file(inode, name)
+                )
                 old, new = (facts | own | {"file": facts["file"] + path} for facts in (before, after))
                 if rules := self._gained(kind, old, new, among):
                     break
@@ -124,8 +142,11 @@ class Scope:
         For content that is copied or moved from `source`, an inspection rule is omitted if it already applied there
         when this `version` was published.
         """
-        rules = [rule for rule in self._matching(facts)
-                 if source is None or rule.version > version or self._registry.unmet(rule, source)]
+        rules = [
+            rule
+            for rule in self._matching(facts)
+            if source is None or rule.version > version or self._registry.unmet(rule, source)
+        ]
         return Case(rules, facts, content)
 
     def of_symlink(self, principal: Principal, resolved: Resolved) -> list[Rule]:
@@ -142,8 +163,10 @@ class Scope:
         if kind == LINK:
             # A link to a directory would show files of any name that were stored outside the selection.
             return self._matching(after, *SIZES, among=among) or [
-                rule for rule in among or self._registry.reaching(INSPECT, after)
-                if is_scoped(rule.spec) and selection_of(rule.spec).reaches(self._registry.directory(after))]
+                rule
+                for rule in among or self._registry.reaching(INSPECT, after)
+                if is_scoped(rule.spec) and selection_of(rule.spec).reaches(self._registry.directory(after))
+            ]
         if kind != FILE:
             return []
         return [rule for rule in self._matching(after, among=among) if self._registry.unmet(rule, before)]
@@ -156,14 +179,20 @@ class Scope:
             return [facts]
         inside = facts["path"].split("/", 2)[-1]
         kind = self._state.db.execute("SELECT kind FROM sendings WHERE id = ?", (inside.partition("/")[0],)).fetchone()
-        places = [self._registry.facts(user=facts["user"], path=f"{top}/{inside}")
-                  for top in ("", "/Received" if kind == (REQUEST,) else "/Sent")]
+        places = [
+            self._registry.facts(user=facts["user"], path=f"{top}/{inside}")
+            for top in ("", "/Received" if kind == (REQUEST,) else "/Sent")
+        ]
         return [facts, *(facts | {key: place[key] for key in ("path", "file", "folder")} for place in places)]
 
     def _matching(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
-        return [rule for rule in among or self._registry.candidates(INSPECT, facts)
-                if not self._registry.unmet(without(rule, *ignored), facts)]
+        return [
+            rule
+            for rule in among or self._registry.candidates(INSPECT, facts)
+            if not self._registry.unmet(without(rule, *ignored), facts)
+        ]
 
     def _facts(self, principal: Principal, path: str, size: int, label: str | None = None) -> Facts:
-        return self._registry.facts(user=principal.user, address=principal.address, path=path, size=size,
-                                    file=label or "") | self._registry.protocol_facts(principal.session)
+        return self._registry.facts(
+            user=principal.user, address=principal.address, path=path, size=size, file=label or ""
+        ) | self._registry.protocol_facts(principal.session)

@@ -13,9 +13,7 @@ _LEVEL_5 = (
     "CREATE UNIQUE INDEX held_by_name ON held (parent, name)",
 )
 
-_LEVEL_6 = (
-    "CREATE INDEX held_by_session ON held (session)",
-)
+_LEVEL_6 = ("CREATE INDEX held_by_session ON held (session)",)
 
 _LEVEL_7 = (
     "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON; see uploaders.py

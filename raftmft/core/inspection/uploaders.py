@@ -40,7 +40,8 @@ def as_uploader(namespace: Namespace, stored: str, user: str, uid: int, parent: 
 
 def _view_of_removed(namespace: Namespace, uploader: dict[str, str], uid: int, parent: int) -> View:
     for tree, folder in namespace.profiles.catalog.rows(
-            "SELECT id, name FROM folders WHERE id = (SELECT uid FROM inodes WHERE id = ?)", parent):
+        "SELECT id, name FROM folders WHERE id = (SELECT uid FROM inodes WHERE id = ?)", parent
+    ):
         # The directory may have been moved out of the part that was mounted.
         for at, below in ((_names(uploader["at"]), _names(uploader["below"])), ((folder.encode(),), ())):
             view = View(uid, VIRTUAL, [Rule(Mount(at, tree, tree, folder, below), at, ALL)])

@@ -52,8 +52,18 @@ def _refusal_text(verdict: Verdict) -> str:
 class Inspection:
     """Enforces inspection at CLOSE, and decides on pending files. `publish` is the Publish handler that it wraps."""
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 publisher: Publisher, publish: Handler, registry: RuleRegistry, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        namespace: Namespace,
+        partials: Partials,
+        uploads: Uploads,
+        publisher: Publisher,
+        publish: Handler,
+        registry: RuleRegistry,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings, self._admission = settings, Admission(state, namespace)
@@ -67,8 +77,12 @@ class Inspection:
         self.on_renamed: Callable[[tuple[int, bytes], tuple[int, bytes]], None] = lambda source, target: None
         self.may_be_only_copy: Callable[[int], bool] = lambda session: False
         """Says that a session cannot send a file again. Its file stays pending if the inspection is inconclusive."""
-        self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
-                                   HeldVerdict: self._judged, HeldDecide: self._decided}
+        self.handlers: Handlers = {
+            Publish: self._plain,
+            ScreenedPublish: self._inspected,
+            HeldVerdict: self._judged,
+            HeldDecide: self._decided,
+        }
 
     # --- cases, for the node -------------------------------------------------------------------------------------
     def case_of_publish(self, command: Publish) -> Case | None:
@@ -113,8 +127,16 @@ class Inspection:
         return self._publish(command)
 
     def _inspected(self, screened: ScreenedPublish) -> Value:
-        command = Publish(screened.session, screened.upload, screened.manifest, screened.placement, screened.digest,
-                          screened.attrs, screened.base, screened.goes_on)
+        command = Publish(
+            screened.session,
+            screened.upload,
+            screened.manifest,
+            screened.placement,
+            screened.digest,
+            screened.attrs,
+            screened.base,
+            screened.goes_on,
+        )
         (principal, upload, case), verdict = self._look(command), screened.verdict
         self._publisher.check(command, principal)
         is_kept = verdict.is_doubt and self.may_be_only_copy(command.session) and self.pending.count() < MAX_PENDING
@@ -139,8 +161,15 @@ class Inspection:
             self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (verdict.text, self._state.index))
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
         undo = self._namespace.fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), 0)
-        self._namespace.fresh.blocks.published(principal, upload.opening, (parent, name), self._state.index,
-                                               command.manifest.size, is_fresh=True, undo=undo)
+        self._namespace.fresh.blocks.published(
+            principal,
+            upload.opening,
+            (parent, name),
+            self._state.index,
+            command.manifest.size,
+            is_fresh=True,
+            undo=undo,
+        )
         self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
 
@@ -148,8 +177,9 @@ class Inspection:
         if self._partials.release(upload.id) is not None:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._uploads.revoke(upload.id)
-        self._uploads.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=True,
-                                       truncates=bool(upload.truncate))
+        self._uploads.overwrites.ended(
+            upload.uid, upload.session, upload.parent, upload.name, is_refused=True, truncates=bool(upload.truncate)
+        )
 
     # --- pending files -------------------------------------------------------------------------------------------
     def _judged(self, command: HeldVerdict) -> Value:
@@ -189,8 +219,11 @@ class Inspection:
         if not command.release:
             self.drop(row, f"dropped by {command.actor}")
         elif row.is_rescued:
-            raise Refuse(Code.CONFLICT, f"a pull job has rescued this file ({row.error}); fix that, and deliver it "
-                                        f"with raftmft job run {text_of(row.name.partition(b'/')[0])}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"a pull job has rescued this file ({row.error}); fix that, and deliver it "
+                f"with raftmft job run {text_of(row.name.partition(b'/')[0])}",
+            )
         elif self.pending.is_orphan(row):
             raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
         else:
@@ -255,19 +288,34 @@ class Inspection:
     def record(self, principal: Principal, case: Case, outcome: str, target: str | None = None) -> None:
         """Writes an audit record of the kind `inspect`."""
         facts = case.facts
-        self._audit.record(INSPECT, user=principal.user, path=facts["path"], member=principal.member,
-                           address=principal.address,
-                           target=target or (facts["file"] if facts["folder"] else None), session=principal.session,
-                           size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
+        self._audit.record(
+            INSPECT,
+            user=principal.user,
+            path=facts["path"],
+            member=principal.member,
+            address=principal.address,
+            target=target or (facts["file"] if facts["folder"] else None),
+            session=principal.session,
+            size=case.content.size,
+            digest=facts["digest"],
+            outcome=clipped(outcome, 512),
+        )
 
     def _record_failure(self, principal: Principal, case: Case, verdict: Verdict) -> None:
         """Records the refusal of a pending file as a failed upload. No worker reports it, as no client was waiting."""
         if self._settings.level >= EXPECTED_FILES:
             facts = case.facts
-            self._audit.record(UPLOAD_FAILED, user=principal.user, path=facts["path"], member=principal.member,
-                               address=principal.address, target=facts["file"] if facts["folder"] else None,
-                               session=principal.session, size=case.content.size,
-                               outcome=Failure("scan result", _refusal_text(verdict)).text)
+            self._audit.record(
+                UPLOAD_FAILED,
+                user=principal.user,
+                path=facts["path"],
+                member=principal.member,
+                address=principal.address,
+                target=facts["file"] if facts["folder"] else None,
+                session=principal.session,
+                size=case.content.size,
+                outcome=Failure("scan result", _refusal_text(verdict)).text,
+            )
 
     def _quarantine(self, principal: Principal, case: Case, verdict: Verdict) -> None:
         """Records a refusal, and stores the content in the rule's quarantine folder if it has one. Raises Refuse,

@@ -30,26 +30,33 @@ MAX_RESENT = 100
 class LinkChanges:
     """Applies ShareLinkExtend, ShareLinkMail and ShareLinkLimit."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, registry: ShareLinkRegistry, sending: Sending,
-                 outbox: Outbox) -> None:
+    def __init__(
+        self, state: State, records: ShareLinkRecords, registry: ShareLinkRegistry, sending: Sending, outbox: Outbox
+    ) -> None:
         self._state, self._records, self._registry = state, records, registry
         self._sending, self._outbox = sending, outbox
         self.handlers: Handlers = {
-            ShareLinkExtend: self._extend, ShareLinkMail: self._send, ShareLinkLimit: self._limit}
+            ShareLinkExtend: self._extend,
+            ShareLinkMail: self._send,
+            ShareLinkLimit: self._limit,
+        }
 
     def _extend(self, command: ShareLinkExtend) -> dict[str, Any]:
         link, owner = self._own(command.link, command.session)
         db, expires_ms, max_age_ms = self._state.db, command.expires_ms, self._records.max_age_ms
         if expires_ms > link.created_ms + max_age_ms:
-            raise Refuse(Code.INVALID, f"a link works for at most {counted(max_age_ms // DAY_MS, 'day')}, so this one "
-                                       f"must expire by {iso(link.created_ms + max_age_ms)}; create a new link instead")
+            raise Refuse(
+                Code.INVALID,
+                f"a link works for at most {counted(max_age_ms // DAY_MS, 'day')}, so this one "
+                f"must expire by {iso(link.created_ms + max_age_ms)}; create a new link instead",
+            )
         if expires_ms < link.expires_ms:
             raise Refuse(Code.INVALID, f"the link already works until {iso(link.expires_ms)}; choose a later time")
         if expires_ms == link.expires_ms:
             return {}
         db.execute("UPDATE share_links SET expires_ms = ? WHERE id = ?", (expires_ms, link.id))
         db.execute("UPDATE sendings SET delete_ms = ? WHERE link = ?", (expires_ms, link.id))
-        for number, in db.execute("SELECT message FROM link_recipients WHERE link = ?", (link.id,)).fetchall():
+        for (number,) in db.execute("SELECT message FROM link_recipients WHERE link = ?", (link.id,)).fetchall():
             if (message := self._outbox.waiting(number)) is not None:
                 self._outbox.replace(number, message._replace(expires_ms=expires_ms))
         self._registry.record_change(link, f"extended from {iso(link.expires_ms)} to {iso(expires_ms)}", owner, "")
@@ -59,8 +66,11 @@ class LinkChanges:
         link, owner = self._own(command.link, command.session)
         if not command.recipients:
             raise Refuse(Code.INVALID, "recipients is empty; give at least one address")
-        value = (self._sending.withdraw(ShareLinkWithdraw(link.id, command.replaces, owner.session))
-                 if command.replaces else {"sessions": []})
+        value = (
+            self._sending.withdraw(ShareLinkWithdraw(link.id, command.replaces, owner.session))
+            if command.replaces
+            else {"sessions": []}
+        )
         if command.is_resend:
             for recipient in command.recipients:
                 self._resend(link, recipient, owner)
@@ -71,8 +81,10 @@ class LinkChanges:
     def _resend(self, link: ShareLink, recipient: Addressee, owner: Principal) -> None:
         email = recipient.email
         if email not in self._current_recipients(link):
-            raise Refuse(Code.NOT_FOUND, f"link {link.id} was not sent to {clipped(email)}, or was withdrawn; add the "
-                                         "address as a recipient")
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"link {link.id} was not sent to {clipped(email)}, or was withdrawn; add the address as a recipient",
+            )
         (resent,) = self._state.db.execute("SELECT count(*) FROM link_tokens WHERE link = ?", (link.id,)).fetchone()
         if resent >= MAX_RESENT:
             raise Refuse(Code.LIMIT, f"a link can be sent again at most {MAX_RESENT} times; create a new link")
@@ -88,15 +100,19 @@ class LinkChanges:
             raise Refuse(Code.CONFLICT, f"{known} is already a recipient; resend the link instead")
         self._sending.check_recipients([*current, *added])
         if len({*added, *(one.email for one in self._records.recipients(link.id))}) > MAX_WITH_WITHDRAWN:
-            raise Refuse(Code.LIMIT, f"a link can have at most {MAX_WITH_WITHDRAWN} recipients, including withdrawn "
-                                     "ones; create a new link")
+            raise Refuse(
+                Code.LIMIT,
+                f"a link can have at most {MAX_WITH_WITHDRAWN} recipients, including withdrawn ones; create a new link",
+            )
         if link.emails:
             self._allow_codes(link, added)
         self._mail(link, recipients, owner)
         for recipient in recipients:  # the tokens from before a withdrawal stay invalid
             db.execute("DELETE FROM link_tokens WHERE link = ? AND email = ?", (link.id, recipient.email))
-            db.execute("UPDATE link_recipients SET is_withdrawn = 0, token_hash = ? WHERE link = ? AND email = ?",
-                       (recipient.token_hash, link.id, recipient.email))
+            db.execute(
+                "UPDATE link_recipients SET is_withdrawn = 0, token_hash = ? WHERE link = ? AND email = ?",
+                (recipient.token_hash, link.id, recipient.email),
+            )
             self._registry.record_change(link, f"sent to {recipient.email}", owner, "")
 
     def _limit(self, command: ShareLinkLimit) -> dict[str, Any]:

@@ -51,8 +51,10 @@ class Contents:
             # These rows only keep the names. A link without `selected` is not limited to them.
             Selections(self._state).add(link.id, [Selected(row[0], 0, 0) for row in sent[:MAX_SELECTED]])
         db.execute("INSERT INTO link_listings VALUES (?,?,?,?)", (link.id, files.total, files.is_truncated, len(sent)))
-        db.executemany("INSERT INTO link_contents VALUES (?,?,?,?)",
-                       [(link.id, number, *file) for number, file in enumerate(files.listed, 1)])
+        db.executemany(
+            "INSERT INTO link_contents VALUES (?,?,?,?)",
+            [(link.id, number, *file) for number, file in enumerate(files.listed, 1)],
+        )
 
     def sent_entries(self, link: ShareLink) -> int:
         """Returns the number of files and folders at the top of a private sending, and 0 for any other link."""
@@ -66,17 +68,25 @@ class Contents:
                 files = self._current(link, PAGE_FILES)
                 return files._replace(listed=files.listed[offset:])
         elif self._settings.level >= RELEASE_0_4:
-            listing = db.execute("SELECT count(*), count(*) < max(number) FROM link_uses WHERE link = ?",
-                                 (link.id,)).fetchone()
+            listing = db.execute(
+                "SELECT count(*), count(*) < max(number) FROM link_uses WHERE link = ?", (link.id,)
+            ).fetchone()
         else:
             return Files([], 0, link.uploads > 0)
-        rows = db.execute(f"SELECT path, size FROM {'link_contents' if link.kind == SHARE else 'link_uses'} "
-                          "WHERE link = ? ORDER BY number LIMIT ? OFFSET ?", (link.id, PAGE_FILES, offset)).fetchall()
+        rows = db.execute(
+            f"SELECT path, size FROM {'link_contents' if link.kind == SHARE else 'link_uses'} "
+            "WHERE link = ? ORDER BY number LIMIT ? OFFSET ?",
+            (link.id, PAGE_FILES, offset),
+        ).fetchall()
         return Files(rows, listing[0], bool(listing[1]))
 
     def _listing(self, link: ShareLink) -> tuple[int, ...]:
-        return (self._settings.level >= RELEASE_0_5 and self._state.db.execute(
-            "SELECT files, is_truncated, entries FROM link_listings WHERE link = ?", (link.id,)).fetchone()) or ()
+        return (
+            self._settings.level >= RELEASE_0_5
+            and self._state.db.execute(
+                "SELECT files, is_truncated, entries FROM link_listings WHERE link = ?", (link.id,)
+            ).fetchone()
+        ) or ()
 
     def _current(self, link: ShareLink, limit: int, names: Sequence[bytes] = ()) -> Files:
         """Returns the files among the first `limit` entries, breadth first, as far as a visitor can see them."""
@@ -114,5 +124,8 @@ class Contents:
         except Refuse:
             return False
         needed = READ | LIST if found.kind == DIRECTORY else READ
-        return (found.inode == inode and not needed & ~found.rights
-                and found.rule.mount == self._namespace.view(link.user).rule(link.path).mount)
+        return (
+            found.inode == inode
+            and not needed & ~found.rights
+            and found.rule.mount == self._namespace.view(link.user).rule(link.path).mount
+        )

@@ -66,8 +66,12 @@ class DownloadCounter:
         self._state, self._settings = context.state, context.settings
         self._records, self._namespace, self._visitors = records, namespace, visitors
         self.limits = RecipientLimits(context.state)
-        self.handlers: Handlers = {ShareLinkDownload: self._download, ShareLinkArchive: self.archive,
-                                   ShareLinkDelivered: self._delivered, ShareLinkCut: self._cut}
+        self.handlers: Handlers = {
+            ShareLinkDownload: self._download,
+            ShareLinkArchive: self.archive,
+            ShareLinkDelivered: self._delivered,
+            ShareLinkCut: self._cut,
+        }
 
     @property
     def _is_level_13(self) -> bool:
@@ -87,8 +91,9 @@ class DownloadCounter:
         if not (visit.link.max_downloads or visit.link.details.max_per_recipient) or (command.span and command.span[0]):
             return False
         earlier = [one for one in self.unfinished(visit.link.id, visit.keys) if one.inode == inode]
-        return (any(one.is_running and one.has_start for one in earlier)
-                and not any(one.may_repeat(self._state.now_ms) for one in earlier))
+        return any(one.is_running and one.has_start for one in earlier) and not any(
+            one.may_repeat(self._state.now_ms) for one in earlier
+        )
 
     def archive(self, command: ShareLinkArchive, now_ms: int = 0) -> dict[str, Any]:
         """Applies the command. If its `download` is 0, this only reads, and answers for the time `now_ms`."""
@@ -103,8 +108,11 @@ class DownloadCounter:
         return {"used_up": used_up}
 
     def _repeatable(self, visit: Visit, now_ms: int = 0) -> set[int]:
-        return {one.id for one in self.unfinished(visit.link.id, visit.keys)
-                if one.may_repeat(max(now_ms, self._state.now_ms))}
+        return {
+            one.id
+            for one in self.unfinished(visit.link.id, visit.keys)
+            if one.may_repeat(max(now_ms, self._state.now_ms))
+        }
 
     def _take(self, visit: Visit, found: Resolved, download: int, repeatable: set[int]) -> bool:
         content = self._namespace.content(found.inode) if visit.link.details.max_per_recipient else None
@@ -126,16 +134,29 @@ class DownloadCounter:
         version, size = (content[0], content[1].size) if content else (0, 0)
         has_start = not span or span[0] == 0
         earlier = [one for one in self.unfinished(link.id, visit.keys) if one.version == version]
-        record = partial(self._records.record, link, path=found.path, member=who.member, address=who.address,
-                         session=who.session, size=size if content else None)
+        record = partial(
+            self._records.record,
+            link,
+            path=found.path,
+            member=who.member,
+            address=who.address,
+            session=who.session,
+            size=size if content else None,
+        )
         if content and span and span != (0, size) and (download := _continued(earlier, span)):
-            state.db.execute("UPDATE share_link_downloads SET requests = requests + 1, has_start = has_start OR ? "
-                             "WHERE id = ?", (has_start, download))
-        elif download := next((one.id for one in earlier
-                               if one.inode == found.inode and one.may_repeat(state.now_ms)), 0):
+            state.db.execute(
+                "UPDATE share_link_downloads SET requests = requests + 1, has_start = has_start OR ? WHERE id = ?",
+                (has_start, download),
+            )
+        elif download := next(
+            (one.id for one in earlier if one.inode == found.inode and one.may_repeat(state.now_ms)), 0
+        ):
             self._check_own_limit(visit, found, download)
-            state.db.execute("UPDATE share_link_downloads SET requests = 1, has_start = ?, received = '[]', "
-                             "repeats = repeats + 1 WHERE id = ?", (has_start, download))
+            state.db.execute(
+                "UPDATE share_link_downloads SET requests = 1, has_start = ?, received = '[]', "
+                "repeats = repeats + 1 WHERE id = ?",
+                (has_start, download),
+            )
             record(f"link {link.id}: unfinished download repeated{visit.by}")
         else:
             download = self._count(visit, version, size, has_start)
@@ -145,9 +166,11 @@ class DownloadCounter:
         value = {"download": download}
         if self._is_level_13:
             value["id"] = download
-            state.db.execute("UPDATE share_link_downloads SET inode = ?, session = ?, running = 1 + running * "
-                             "EXISTS (SELECT 1 FROM sessions s WHERE s.id = share_link_downloads.session) WHERE id = ?",
-                             (found.inode, who.session, download))
+            state.db.execute(
+                "UPDATE share_link_downloads SET inode = ?, session = ?, running = 1 + running * "
+                "EXISTS (SELECT 1 FROM sessions s WHERE s.id = share_link_downloads.session) WHERE id = ?",
+                (found.inode, who.session, download),
+            )
         if _is_small(version, span or (0, size)):
             self._delivered(ShareLinkDelivered(download, span))
             value["download"] = 0
@@ -158,22 +181,29 @@ class DownloadCounter:
         state, link = self._state, visit.link
         if link.is_used_up:
             raise Refuse(Code.LIMIT, USED_UP)
-        state.db.execute("UPDATE share_links SET downloads = downloads + 1, used_ms = ? WHERE id = ?",
-                         (state.now_ms, link.id))
-        state.db.execute("INSERT INTO share_link_downloads (id, link, visitor, version, size, since_ms, has_start, "
-                         "requests, received) VALUES (?,?,?,?,?,?,?,1,'[]')",
-                         (state.index, link.id, visit.keys[0], version, size, state.now_ms, has_start))
+        state.db.execute(
+            "UPDATE share_links SET downloads = downloads + 1, used_ms = ? WHERE id = ?", (state.now_ms, link.id)
+        )
+        state.db.execute(
+            "INSERT INTO share_link_downloads (id, link, visitor, version, size, since_ms, has_start, "
+            "requests, received) VALUES (?,?,?,?,?,?,?,1,'[]')",
+            (state.index, link.id, visit.keys[0], version, size, state.now_ms, has_start),
+        )
         if self._settings.level >= RELEASE_0_5:
-            state.db.execute("UPDATE link_recipients SET downloads = downloads + 1 WHERE link = ? AND email = ?",
-                             (link.id, visit.email))
+            state.db.execute(
+                "UPDATE link_recipients SET downloads = downloads + 1 WHERE link = ? AND email = ?",
+                (link.id, visit.email),
+            )
         self._forget_excess(link.id)
         return int(state.index)
 
     def _forget_excess(self, link: int) -> None:
         """Forgets the oldest download: from level 13, among those that are over, or of the visitor who has most."""
         is_over = "is_finished OR since_ms <= ?" if self._is_level_13 else "0 * ?"
-        rows = self._state.db.execute(f"SELECT id, visitor, {is_over} FROM share_link_downloads WHERE link = ?",
-                                      (self._state.now_ms - CONTINUE_FOR_MS, link)).fetchall()
+        rows = self._state.db.execute(
+            f"SELECT id, visitor, {is_over} FROM share_link_downloads WHERE link = ?",
+            (self._state.now_ms - CONTINUE_FOR_MS, link),
+        ).fetchall()
         counts = Counter(visitor for _, visitor, over in rows if self._is_level_13 and not over)
         rows.sort(key=lambda row: (row[2], 0 if row[2] else counts[row[1]], -row[0]))
         for download, _, _ in rows[MAX_UNFINISHED:]:
@@ -188,11 +218,16 @@ class DownloadCounter:
         if (is_finished and not (request.is_small and self._is_level_13)) or len(ranges) > MAX_RANGES:
             db.execute("DELETE FROM share_link_downloads WHERE id = ?", (command.download,))
             return {}
-        db.execute("UPDATE share_link_downloads SET requests = requests - 1, received = ? WHERE id = ?",
-                   (json.dumps(ranges), command.download))
+        db.execute(
+            "UPDATE share_link_downloads SET requests = requests - 1, received = ? WHERE id = ?",
+            (json.dumps(ranges), command.download),
+        )
         if self._is_level_13:
-            db.execute("UPDATE share_link_downloads SET running = max(0, running - 1), ended_ms = ?, is_finished = ? "
-                       "WHERE id = ?", (self._state.now_ms, is_finished, command.download))
+            db.execute(
+                "UPDATE share_link_downloads SET running = max(0, running - 1), ended_ms = ?, is_finished = ? "
+                "WHERE id = ?",
+                (self._state.now_ms, is_finished, command.download),
+            )
         return {}
 
     def _cut(self, command: ShareLinkCut) -> dict[str, Any]:
@@ -200,18 +235,24 @@ class DownloadCounter:
             return {}
         db, (start, end) = self._state.db, request.span
         if request.is_small:  # it was taken for delivered
-            rest = Ranges(part for low, high in request.received
-                          for part in ((low, min(high, start)), (max(low, end), high)))
-            db.execute("UPDATE share_link_downloads SET requests = requests + 1, received = ?, is_finished = 0 "
-                       "WHERE id = ?", (json.dumps(rest.largest(MAX_RANGES + 1)), command.download))
-        db.execute("UPDATE share_link_downloads SET running = max(0, running - ?), ended_ms = ? WHERE id = ?",
-                   (not request.is_small, self._state.now_ms, command.download))
+            rest = Ranges(
+                part for low, high in request.received for part in ((low, min(high, start)), (max(low, end), high))
+            )
+            db.execute(
+                "UPDATE share_link_downloads SET requests = requests + 1, received = ?, is_finished = 0 WHERE id = ?",
+                (json.dumps(rest.largest(MAX_RANGES + 1)), command.download),
+            )
+        db.execute(
+            "UPDATE share_link_downloads SET running = max(0, running - ?), ended_ms = ? WHERE id = ?",
+            (not request.is_small, self._state.now_ms, command.download),
+        )
         return {}
 
     def _reported(self, command: ShareLinkDelivered | ShareLinkCut) -> _Request | None:
         span = _checked(command.span)
-        row = self._state.db.execute("SELECT version, size, received FROM share_link_downloads WHERE id = ?",
-                                     (command.download,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT version, size, received FROM share_link_downloads WHERE id = ?", (command.download,)
+        ).fetchone()
         if row is None:
             return None
         version, size, received = row

@@ -36,11 +36,15 @@ _BELOW = f"""WITH RECURSIVE below(id, kind, name) AS (SELECT ?, {DIRECTORY}, x''
 _IN_DIRECTORIES = f"SELECT t.name FROM below b CROSS JOIN {{}} t ON t.parent = b.id WHERE b.kind = {DIRECTORY}"
 _VERSION = "(SELECT version FROM dentries CROSS JOIN inodes ON id = inode WHERE parent = t.parent AND name = t.name)"
 _REJECTED = _IN_DIRECTORIES.format("draft_rejections") + f" AND t.at > coalesce({_VERSION}, 0)"
-_UNFINISHED = " UNION ALL ".join([
-    _IN_DIRECTORIES.format("uploads") + " AND t.file = 0", _IN_DIRECTORIES.format("partials"),
-    _IN_DIRECTORIES.format("resumable") + " AND NOT t.is_complete",
-    _IN_DIRECTORIES.format("ftp_uploads") + f" AND t.state = '{FRAGMENT}' AND t.version = {_VERSION}",
-    "SELECT b.name FROM below b CROSS JOIN uploads t ON t.file = b.id AND t.file > 0"])
+_UNFINISHED = " UNION ALL ".join(
+    [
+        _IN_DIRECTORIES.format("uploads") + " AND t.file = 0",
+        _IN_DIRECTORIES.format("partials"),
+        _IN_DIRECTORIES.format("resumable") + " AND NOT t.is_complete",
+        _IN_DIRECTORIES.format("ftp_uploads") + f" AND t.state = '{FRAGMENT}' AND t.version = {_VERSION}",
+        "SELECT b.name FROM below b CROSS JOIN uploads t ON t.file = b.id AND t.file > 0",
+    ]
+)
 
 
 class Draft(NamedTuple):
@@ -55,22 +59,31 @@ class Draft(NamedTuple):
 class Drafts:
     """Applies DraftCreate, DraftProtect, and the part of ShareLinkSend that concerns a draft."""
 
-    def __init__(self, context: Context, records: ShareLinkRecords, namespace: Namespace,
-                 trash_store: TrashStore) -> None:
+    def __init__(
+        self, context: Context, records: ShareLinkRecords, namespace: Namespace, trash_store: TrashStore
+    ) -> None:
         self._state, self._settings, _, self._audit = context
         self._records, self._namespace, self._trash_store = records, namespace, trash_store
         self.handlers: Handlers = {DraftCreate: self._create, DraftProtect: self._protect}
 
     def of(self, uid: int, kind: str = SHARE) -> list[Draft]:
         """Returns a user's drafts, oldest first."""
-        return [Draft(*row) for row in self._state.db.execute(
-            "SELECT id, inode, delete_ms, protections FROM sendings WHERE uid = ? AND link = 0 AND kind = ? AND "
-            "deleting = '' ORDER BY id", (uid, kind))]
+        return [
+            Draft(*row)
+            for row in self._state.db.execute(
+                "SELECT id, inode, delete_ms, protections FROM sendings WHERE uid = ? AND link = 0 AND kind = ? AND "
+                "deleting = '' ORDER BY id",
+                (uid, kind),
+            )
+        ]
 
     def unsent(self, uid: int, number: int, kind: str = SHARE) -> Draft:
         """Returns a draft of the user. Raises Refuse(EXISTS) if it was sent, and Refuse(NOT_FOUND) if there is none."""
-        row = self._state.db.execute("SELECT link, id, inode, delete_ms, protections FROM sendings WHERE id = ? AND "
-                                     "uid = ? AND kind = ? AND deleting = ''", (number, uid, kind)).fetchone()
+        row = self._state.db.execute(
+            "SELECT link, id, inode, delete_ms, protections FROM sendings WHERE id = ? AND "
+            "uid = ? AND kind = ? AND deleting = ''",
+            (number, uid, kind),
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, f"there is no draft {number}; it may have expired, so create a new one")
         if row[0]:
@@ -81,7 +94,9 @@ class Drafts:
         """Returns the time in ms of a draft's last change, and whether an upload to it is unfinished or pending."""
         changed_s, is_busy = self._state.db.execute(
             f"{_BELOW} SELECT max(ctime), EXISTS ({_UNFINISHED} UNION ALL {_IN_DIRECTORIES.format('held')}) "
-            "FROM below CROSS JOIN inodes USING (id)", (directory,)).fetchone()
+            "FROM below CROSS JOIN inodes USING (id)",
+            (directory,),
+        ).fetchone()
         return 1000 * (changed_s or 0), bool(is_busy)
 
     def check_space(self, session: int, size: int, files: int) -> None:
@@ -100,8 +115,10 @@ class Drafts:
             return None
         draft = self.unsent(owner.uid, sending_at(command.path), command.kind)
         if lacking := lacking_protection(draft.protections.split(), bool(command.password_hash), bool(command.emails)):
-            raise Refuse(Code.INVALID, f"draft {draft.id} was prepared with {lacking}; repeat that here, or check the "
-                                       "draft again without it")
+            raise Refuse(
+                Code.INVALID,
+                f"draft {draft.id} was prepared with {lacking}; repeat that here, or check the draft again without it",
+            )
         if command.kind == SHARE:
             self._check_complete(draft)
         return draft
@@ -113,9 +130,13 @@ class Drafts:
 
     def entries(self, directory: int) -> list[Selected]:
         """Returns the entries of a sending's directory."""
-        return [Selected(*row) for row in self._state.db.execute(
-            "SELECT name, id, version FROM dentries CROSS JOIN inodes ON id = inode WHERE parent = ? ORDER BY name",
-            (directory,))]
+        return [
+            Selected(*row)
+            for row in self._state.db.execute(
+                "SELECT name, id, version FROM dentries CROSS JOIN inodes ON id = inode WHERE parent = ? ORDER BY name",
+                (directory,),
+            )
+        ]
 
     def _check_complete(self, draft: Draft) -> None:
         def first(query: str) -> Any:
@@ -128,16 +149,19 @@ class Drafts:
         if name := first(f"SELECT min(name) FROM ({_IN_DIRECTORIES.format('held')})"):
             raise Refuse(Code.BUSY, f"{text_of(name)} is still being inspected; try again in a moment")
         if name := first(f"SELECT min(name) FROM ({_REJECTED})"):
-            raise Refuse(Code.REFUSED, f"{text_of(name)} did not pass inspection; replace it or remove it from the "
-                                       "draft")
+            raise Refuse(
+                Code.REFUSED, f"{text_of(name)} did not pass inspection; replace it or remove it from the draft"
+            )
         if not entries:
             raise Refuse(Code.CONFLICT, "the draft is empty; upload the files first")
 
     def _create(self, command: DraftCreate) -> dict[str, Any]:
         state, namespace, owner = self._state, self._namespace, writer(self._state, command.session)
         if command.kind not in self._records.kinds_of(owner.user):
-            raise Refuse(Code.PERMISSION, f"you are not allowed to create {clipped(command.kind, 16)} links; ask an "
-                                          "administrator")
+            raise Refuse(
+                Code.PERMISSION,
+                f"you are not allowed to create {clipped(command.kind, 16)} links; ask an administrator",
+            )
         if len(self.of(owner.uid, command.kind)) >= MAX_DRAFTS_PER_USER:
             advice = "try again tomorrow" if command.kind == REQUEST else "send or delete some first"
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_DRAFTS_PER_USER} drafts; {advice}")
@@ -146,8 +170,10 @@ class Drafts:
             self._check_name_is_free(owner, view)
         namespace.directories.check(owner.uid, 1 if view.hidden else 2)
         inode = self._trash_store.make_directories(view, path, owner.uid)
-        state.db.execute("INSERT INTO sendings (id, uid, kind, inode, link, delete_ms) VALUES (?,?,?,?,0,?)",
-                         (state.index, owner.uid, command.kind, inode, delete_ms))
+        state.db.execute(
+            "INSERT INTO sendings (id, uid, kind, inode, link, delete_ms) VALUES (?,?,?,?,0,?)",
+            (state.index, owner.uid, command.kind, inode, delete_ms),
+        )
         self._audit.record("mkdir", user=owner.user, path=path_text(path), member=owner.member, session=owner.session)
         if not view.hidden:  # last, so that no view with the mount is cached if the entry is rolled back
             state.db.execute("INSERT INTO sending_owners VALUES (?)", (owner.uid,))

@@ -27,7 +27,9 @@ def is_unfinished(state: State, namespace: Namespace, parent: int, name: bytes, 
     row = state.db.execute(
         "SELECT i.id, size, ctime, EXISTS (SELECT 1 FROM uploads u WHERE u.file = i.id AND u.file > 0 AND "
         "u.base = i.version AND (u.id <= u.base OR i.size = 0)) FROM dentries d JOIN inodes i ON i.id = d.inode "
-        "WHERE d.parent = ? AND d.name = ? AND d.kind = ?", (parent, name, FILE)).fetchone()
+        "WHERE d.parent = ? AND d.name = ? AND d.kind = ?",
+        (parent, name, FILE),
+    ).fetchone()
     if row is None:
         return False
     file, size, changed_s, is_open = row

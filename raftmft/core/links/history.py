@@ -30,8 +30,15 @@ KEEP_DAYS, RECHECK_DAYS = 1096, 30
 FORGET_AT_ONCE = 20
 MAX_LATE_ENTRIES = 20
 """The files of a link from before level 14 are recorded at its end, and one entry can end 500 links."""
-_PARTS = {"link_details": "link", "link_recipients": "email", "link_files": "name", "link_uses": "number",
-          "link_use_counts": "email", "link_contents": "number", "link_listings": "link"}
+_PARTS = {
+    "link_details": "link",
+    "link_recipients": "email",
+    "link_files": "name",
+    "link_uses": "number",
+    "link_use_counts": "email",
+    "link_contents": "number",
+    "link_listings": "link",
+}
 """The other tables of a record, each with the column that distinguishes the rows of one link."""
 _LEFTOVERS = {"link_counts": "email, renewed, inode", "deleted_links": "link"}
 """The same for the rows that are deleted as soon as a link has ended."""
@@ -78,28 +85,39 @@ class History:
             return None
         expires_ms, location, ended_ms, reason, has_owner = self._state.db.execute(
             "SELECT expires_ms, location, ended_ms, reason, uid IN (SELECT uid FROM users) FROM ended_links "
-            "WHERE id = ?", (number,)).fetchone()
+            "WHERE id = ?",
+            (number,),
+        ).fetchone()
         return LinkRecord(replace(link, expires_ms=expires_ms), location, ended_ms, reason, bool(has_owner))
 
     def numbers(self, user: str | None, before: int, limit: int) -> list[int]:
         """Returns the IDs of active and ended links, newest first. `user` also matches removed users of that name."""
-        active, ended = ("1", "1") if user is None else (
-            "uid = (SELECT uid FROM users WHERE name = :user)", "name = :user")
-        return [number for number, in self._state.db.execute(
-            f"SELECT id FROM share_links WHERE {active} AND id < :before UNION ALL "
-            f"SELECT id FROM ended_links WHERE {ended} AND id < :before ORDER BY id DESC LIMIT :limit",
-            {"user": user, "before": before or self._state.index + 1, "limit": limit})]
+        active, ended = (
+            ("1", "1") if user is None else ("uid = (SELECT uid FROM users WHERE name = :user)", "name = :user")
+        )
+        return [
+            number
+            for (number,) in self._state.db.execute(
+                f"SELECT id FROM share_links WHERE {active} AND id < :before UNION ALL "
+                f"SELECT id FROM ended_links WHERE {ended} AND id < :before ORDER BY id DESC LIMIT :limit",
+                {"user": user, "before": before or self._state.index + 1, "limit": limit},
+            )
+        ]
 
     def search_terms(self, link: ShareLink, at_once: int) -> Iterator[list[str]]:
         """Yields the addresses, names and paths in a record. The caller may pause between the lists."""
-        yield ["" if link.path[:1] == STORAGE else path_text(link.path),
-               *map(text_of, self.names(link, MAX_SELECTED)[1]), *link.emails,
-               *(one.email for one in self._records.recipients(link.id))]
+        yield [
+            "" if link.path[:1] == STORAGE else path_text(link.path),
+            *map(text_of, self.names(link, MAX_SELECTED)[1]),
+            *link.emails,
+            *(one.email for one in self._records.recipients(link.id)),
+        ]
         for table, columns in (("link_contents", "path"), ("link_uses", "path, email, name")):
             after = 0
             while rows := self._state.db.execute(
-                    f"SELECT number, {columns} FROM {table} WHERE link = ? AND number > ? ORDER BY number LIMIT ?",
-                    (link.id, after, at_once)).fetchall():
+                f"SELECT number, {columns} FROM {table} WHERE link = ? AND number > ? ORDER BY number LIMIT ?",
+                (link.id, after, at_once),
+            ).fetchall():
                 yield [term for row in rows for term in row[1:]]
                 after = rows[-1][0]
 
@@ -119,16 +137,30 @@ class History:
         db.execute(
             "INSERT INTO ended_links SELECT id, '', uid, ?, kind, path, inode, version, created_ms, ?, ?, emails, "
             "max_downloads, downloads, uploads, used_ms, 0, ?, ?, ?, ? FROM share_links WHERE id = ?",
-            (link.user, link.expires_ms, link.password_hash and "removed", self._location(link), ended_ms,
-             EXPIRED if ended_ms == link.expires_ms else reason, self._state.now_ms + KEEP_DAYS * DAY_MS, link.id))
+            (
+                link.user,
+                link.expires_ms,
+                link.password_hash and "removed",
+                self._location(link),
+                ended_ms,
+                EXPIRED if ended_ms == link.expires_ms else reason,
+                self._state.now_ms + KEEP_DAYS * DAY_MS,
+                link.id,
+            ),
+        )
         db.execute("UPDATE link_recipients SET token_hash = link || ' ' || email WHERE link = ?", (link.id,))  # UNIQUE
 
     def sweep(self) -> bool:
         """Deletes some of the records that are due. Returns True if there may be more."""
         db, now_ms = self._state.db, self._state.now_ms
-        due = [] if not self.is_on or db.execute("SELECT 1 FROM holds LIMIT 1").fetchone() else db.execute(
-            "SELECT id, name, keep_ms FROM ended_links WHERE keep_ms <= ? ORDER BY keep_ms, id LIMIT ?",
-            (self._state.access_ms, FORGET_AT_ONCE)).fetchall()
+        due = (
+            []
+            if not self.is_on or db.execute("SELECT 1 FROM holds LIMIT 1").fetchone()
+            else db.execute(
+                "SELECT id, name, keep_ms FROM ended_links WHERE keep_ms <= ? ORDER BY keep_ms, id LIMIT ?",
+                (self._state.access_ms, FORGET_AT_ONCE),
+            ).fetchall()
+        )
         for number, user, keep_ms in due:
             # A record that is long overdue suggests a clock jump, which may still be corrected.
             if self.has_content(number) or keep_ms < now_ms - RECHECK_DAYS * DAY_MS:
@@ -140,15 +172,17 @@ class History:
         return len(due) == FORGET_AT_ONCE
 
     def purge(self, left: int) -> bool:
-        """Deletes up to `left` rows that ended links and deleted records have left. Returns True if there may be more.
-        """
+        """Deletes up to `left` rows that ended links and deleted records have left. Returns True if there may be more."""
         db = self._state.db
         links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (FORGET_AT_ONCE,)).fetchall()
-        for number, in links:
+        for (number,) in links:
             is_kept = db.execute("SELECT 1 FROM ended_links WHERE id = ?", (number,)).fetchone()
             for table, key in (_LEFTOVERS if is_kept else _PARTS | _LEFTOVERS).items():
-                left -= db.execute(f"DELETE FROM {table} WHERE link = ?1 AND ({key}) IN (SELECT {key} FROM {table} "
-                                   f"WHERE link = ?1 ORDER BY {key} LIMIT ?2)", (number, left)).rowcount
+                left -= db.execute(
+                    f"DELETE FROM {table} WHERE link = ?1 AND ({key}) IN (SELECT {key} FROM {table} "
+                    f"WHERE link = ?1 ORDER BY {key} LIMIT ?2)",
+                    (number, left),
+                ).rowcount
                 if not left:
                     return True
         return len(links) == FORGET_AT_ONCE

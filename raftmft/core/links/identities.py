@@ -29,8 +29,7 @@ MAX_UNFINISHED = {"visitor": 1000, "host": 2000, "source": 10_000}
 
 
 class Visitor(NamedTuple):
-    """Who has a session. `email` is proven by a code or a recipient's token, and `name` is not proven. Both may be "".
-    """
+    """Who has a session. `email` is proven by a code or a recipient's token, and `name` is not proven. Both may be ""."""
 
     identity: str
     link: int
@@ -59,8 +58,9 @@ class Identities:
         """Returns the visitor of a live or recently ended session, or None if it did not begin with VisitorLogin."""
         if not (self._state.cache.may_have_rows["visitor_sessions"] and self.is_on):
             return None
-        row = self._state.db.execute("SELECT visitor, link, email, name FROM visitor_sessions WHERE session = ?",
-                                     (session,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT visitor, link, email, name FROM visitor_sessions WHERE session = ?", (session,)
+        ).fetchone()
         return Visitor(*row) if row else None
 
     def of_session(self, session: int) -> str:
@@ -69,28 +69,45 @@ class Identities:
 
     def sessions_of(self, source: str, email: str) -> list[int]:
         """Returns the live sessions of a link's visitors who have this address."""
-        return [session for session, in self._state.db.execute(
-            "SELECT id FROM sessions CROSS JOIN visitor_sessions ON session = id WHERE source = +? AND source != '' "
-            "AND email = ? ORDER BY id", (source, email))]
+        return [
+            session
+            for (session,) in self._state.db.execute(
+                "SELECT id FROM sessions CROSS JOIN visitor_sessions ON session = id WHERE source = +? AND source != '' "
+                "AND email = ? ORDER BY id",
+                (source, email),
+            )
+        ]
 
     def drop_uploads(self, source: str, email: str) -> int:
         """Deletes the resumable uploads of a link's visitors who have this address, and returns their number."""
-        return self._state.db.execute("DELETE FROM resumable WHERE id IN (SELECT id FROM visitor_uploads WHERE "
-                                      "source = ? AND email = ?)", (source, email)).rowcount
+        return self._state.db.execute(
+            "DELETE FROM resumable WHERE id IN (SELECT id FROM visitor_uploads WHERE source = ? AND email = ?)",
+            (source, email),
+        ).rowcount
 
     def add_upload(self, who: Principal, source: str, idle_since_ms: int) -> int:
         """See `VisitorPolicy.add_resumable`."""
         db, replaced = self._state.db, 0
         visitor = self.visitor_of(who.session) or Visitor("", 0, "", "")
         own = {"source": source, "host": str(parse_host(who.address)), "visitor": visitor.identity}
-        if any(db.execute(f"SELECT 1 FROM visitor_uploads WHERE source = ? AND {column} = ? LIMIT 1 OFFSET ?",
-                          (source, own[column], most - 1)).fetchone() for column, most in MAX_UNFINISHED.items()):
-            idle = db.execute("SELECT id FROM visitor_uploads CROSS JOIN resumable USING (id) WHERE source = ? AND "
-                              "visitor = ? AND touched_ms <= ? ORDER BY touched_ms, id LIMIT 1",
-                              (source, own["visitor"], idle_since_ms)).fetchone()
+        if any(
+            db.execute(
+                f"SELECT 1 FROM visitor_uploads WHERE source = ? AND {column} = ? LIMIT 1 OFFSET ?",
+                (source, own[column], most - 1),
+            ).fetchone()
+            for column, most in MAX_UNFINISHED.items()
+        ):
+            idle = db.execute(
+                "SELECT id FROM visitor_uploads CROSS JOIN resumable USING (id) WHERE source = ? AND "
+                "visitor = ? AND touched_ms <= ? ORDER BY touched_ms, id LIMIT 1",
+                (source, own["visitor"], idle_since_ms),
+            ).fetchone()
             if idle is None:
-                raise Refuse(Code.LIMIT, "too many uploads through this link are unfinished; finish or cancel some "
-                                         "first, or ask its sender for a new link")
+                raise Refuse(
+                    Code.LIMIT,
+                    "too many uploads through this link are unfinished; finish or cancel some "
+                    "first, or ask its sender for a new link",
+                )
             replaced = idle[0]
         db.execute("INSERT INTO visitor_uploads VALUES (?,?,?,?,?)", (self._state.index, *own.values(), visitor.email))
         return replaced
@@ -100,11 +117,20 @@ class Identities:
         who = session_of(self._state, value["session"])
         if not who.is_visitor or not 0 < len(command.visitor) <= MAX_IDENTITY_CHARS:
             raise Refuse(Code.INVALID, "the login does not name a link and its visitor")
-        if db.execute("SELECT 1 FROM sessions WHERE source = +? AND source != '' AND rtrim(address, '0123456789') = ? "
-                      "LIMIT 1 OFFSET ?",
-                      (command.source, who.address.rstrip("0123456789"), MAX_SESSIONS_OF_HOST)).fetchone():
+        if db.execute(
+            "SELECT 1 FROM sessions WHERE source = +? AND source != '' AND rtrim(address, '0123456789') = ? "
+            "LIMIT 1 OFFSET ?",
+            (command.source, who.address.rstrip("0123456789"), MAX_SESSIONS_OF_HOST),
+        ).fetchone():
             raise Refuse(Code.LIMIT, "this link has too many visitors from one address; try again in a minute")
-        db.execute("INSERT INTO visitor_sessions VALUES (?,?,?,?,?)", (
-            who.session, command.visitor, int(command.source.partition(":")[2]),
-            clipped(command.email, MAX_ADDRESS_CHARS), clipped(command.name, MAX_NAME_CHARS)))
+        db.execute(
+            "INSERT INTO visitor_sessions VALUES (?,?,?,?,?)",
+            (
+                who.session,
+                command.visitor,
+                int(command.source.partition(":")[2]),
+                clipped(command.email, MAX_ADDRESS_CHARS),
+                clipped(command.name, MAX_NAME_CHARS),
+            ),
+        )
         return value

@@ -40,34 +40,44 @@ class Notices:
         if latest and self._limits.wait_ms(limit) and self._extend(latest[0], latest[1], link, address, fact):
             return
         if not self._outbox.is_full:
-            delay_ms = max(FIRST_AFTER_MS, min(NEXT_AFTER_MS, due_ms + NEXT_AFTER_MS - now_ms),
-                           self._limits.reserve(limit))
+            delay_ms = max(
+                FIRST_AFTER_MS, min(NEXT_AFTER_MS, due_ms + NEXT_AFTER_MS - now_ms), self._limits.reserve(limit)
+            )
             values = {"link": link.id, "facts": [fact], "more": 0}
             number = self._outbox.add(Message(TEMPLATE, address, link.user, values), member, delay_ms)
-            db.execute("UPDATE link_details SET notice = ?, notice_ms = ? WHERE link = ?",
-                       (number, now_ms + delay_ms, link.id))
+            db.execute(
+                "UPDATE link_details SET notice = ?, notice_ms = ? WHERE link = ?", (number, now_ms + delay_ms, link.id)
+            )
             db.execute("INSERT OR REPLACE INTO link_notices VALUES (?,?,?)", (link.uid, number, now_ms + delay_ms))
 
     def removing_user(self, uid: int) -> None:
         """Withdraws the latest notices of a user who is about to be removed, and who still has their links."""
         if self._profiles.catalog.level >= RELEASE_0_4:
             db = self._state.db
-            for number, in db.execute("SELECT notice FROM share_links JOIN link_details ON link = id WHERE uid = ?1 "
-                                      "UNION SELECT notice FROM link_notices WHERE uid = ?1 ORDER BY 1",
-                                      (uid,)).fetchall():
+            for (number,) in db.execute(
+                "SELECT notice FROM share_links JOIN link_details ON link = id WHERE uid = ?1 "
+                "UNION SELECT notice FROM link_notices WHERE uid = ?1 ORDER BY 1",
+                (uid,),
+            ).fetchall():
                 self._outbox.withdraw(number)
             db.execute("DELETE FROM link_notices WHERE uid = ?", (uid,))
 
     def _extend(self, number: int, due_ms: int, link: ShareLink, address: str, fact: list[str]) -> bool:
-        """Adds a fact to a notice, and returns whether that was possible. A notice about several links has the link 0.
-        """
+        """Adds a fact to a notice, and returns whether that was possible. A notice about several links has the link 0."""
         # A notice that is due may be on its way, and would be sent again for each addition.
         if self._state.stamp_ms >= due_ms or (notice := self._outbox.waiting(number)) is None or notice.to != address:
             return False
         values, (what, who, _) = notice.values, fact
         if not (what == DOWNLOADED and who and values["link"] == link.id and fact in values["facts"]):
             facts = [*values["facts"], fact]
-            self._outbox.replace(number, notice._replace(values={
-                "link": link.id if values["link"] == link.id else 0, "facts": facts[:MAX_LISTED],
-                "more": values["more"] + len(facts[MAX_LISTED:])}))
+            self._outbox.replace(
+                number,
+                notice._replace(
+                    values={
+                        "link": link.id if values["link"] == link.id else 0,
+                        "facts": facts[:MAX_LISTED],
+                        "more": values["more"] + len(facts[MAX_LISTED:]),
+                    }
+                ),
+            )
         return True

@@ -54,31 +54,42 @@ class RecipientLimits:
 
     def count(self, link: ShareLink, email: str, inode: int, version: int) -> Count:
         """Returns a recipient's count of one file."""
-        return Count(*self._state.db.execute(
-            f"SELECT downloads, download, takeovers FROM link_counts WHERE {_OWN} AND inode = ? AND version = ?",
-            (*self._key(link, email), inode, version)).fetchone() or ())
+        return Count(
+            *self._state.db.execute(
+                f"SELECT downloads, download, takeovers FROM link_counts WHERE {_OWN} AND inode = ? AND version = ?",
+                (*self._key(link, email), inode, version),
+            ).fetchone()
+            or ()
+        )
 
-    def take(self, link: ShareLink, email: str, file: Resolved, version: int, download: int,
-             repeatable: Collection[int]) -> bool:
+    def take(
+        self, link: ShareLink, email: str, file: Resolved, version: int, download: int, repeatable: Collection[int]
+    ) -> bool:
         """Counts a file if the limit allows it, and returns whether it does. With `download` 0, nothing is changed."""
         count = self.count(link, email, file.inode, version).after(download, repeatable, link.details.max_per_recipient)
         if count and download:
-            path = b"/".join(file.path[len(link.path):]) or file.name
-            self._state.db.execute("INSERT OR REPLACE INTO link_counts VALUES (?,?,?,?,?,?,?,?,?)", (
-                *self._key(link, email), file.inode, version, path[:MAX_LISTED_PATH_BYTES], *count))
+            path = b"/".join(file.path[len(link.path) :]) or file.name
+            self._state.db.execute(
+                "INSERT OR REPLACE INTO link_counts VALUES (?,?,?,?,?,?,?,?,?)",
+                (*self._key(link, email), file.inode, version, path[:MAX_LISTED_PATH_BYTES], *count),
+            )
         return count is not None
 
     def used_up(self, link: ShareLink, email: str, repeatable: Collection[int]) -> list[bytes]:
         """Returns the paths within the link that a recipient cannot download again, among MAX_LISTED counted files."""
         rows = self._state.db.execute(
             f"SELECT path, downloads, download, takeovers FROM (SELECT * FROM link_counts WHERE {_OWN} LIMIT ?) c "
-            "CROSS JOIN inodes i ON i.id = c.inode AND i.version = c.version", (*self._key(link, email), MAX_LISTED))
-        return sorted(path for path, *count in rows
-                      if not Count(*count).after(0, repeatable, link.details.max_per_recipient))
+            "CROSS JOIN inodes i ON i.id = c.inode AND i.version = c.version",
+            (*self._key(link, email), MAX_LISTED),
+        )
+        return sorted(
+            path for path, *count in rows if not Count(*count).after(0, repeatable, link.details.max_per_recipient)
+        )
 
     def _key(self, link: ShareLink, email: str) -> tuple[int, str, int]:
-        row = self._state.db.execute("SELECT renewed FROM link_recipients WHERE link = ? AND email = ?",
-                                     (link.id, email)).fetchone()
+        row = self._state.db.execute(
+            "SELECT renewed FROM link_recipients WHERE link = ? AND email = ?", (link.id, email)
+        ).fetchone()
         return link.id, email, row[0] if row else 0
 
 

@@ -53,9 +53,11 @@ UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender fo
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
 SENT, FAILED = "sent", "failed"
 """The states of a recipient's message, besides WAITING."""
-_SELECT = ("SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
-           "emails, max_downloads, downloads, uploads, used_ms, guesses_ms {} "
-           "FROM share_links l JOIN users USING (uid)")
+_SELECT = (
+    "SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
+    "emails, max_downloads, downloads, uploads, used_ms, guesses_ms {} "
+    "FROM share_links l JOIN users USING (uid)"
+)
 _PROTECTIONS = {PASSWORD: "a password", CODE: "a code by mail", PASSWORD_OR_CODE: "a password or a code by mail"}
 
 
@@ -170,14 +172,21 @@ class ShareLinkRecords:
     def recipients(self, link: int) -> list[Recipient]:
         """Returns the recipients of a link, by address."""
         columns = Recipient._fields if self._settings.level >= RELEASE_0_5 else _RECIPIENT_13
-        return [Recipient(email, state, bool(is_withdrawn), *rest) for email, state, is_withdrawn, *rest in self._rows(
-            f"SELECT {', '.join(columns)} FROM link_recipients WHERE link = ? ORDER BY email", link)]
+        return [
+            Recipient(email, state, bool(is_withdrawn), *rest)
+            for email, state, is_withdrawn, *rest in self._rows(
+                f"SELECT {', '.join(columns)} FROM link_recipients WHERE link = ? ORDER BY email", link
+            )
+        ]
 
     def add_details(self, link: int, details: Details) -> None:
         """Stores the details of a link, unless it has some."""
         columns = self._detail_columns
-        self._state.db.execute(f"INSERT OR IGNORE INTO link_details (link, notice, notice_ms, {', '.join(columns)}) "
-                               f"VALUES (?,0,0{',?' * len(columns)})", (link, *details[:len(columns)]))
+        self._state.db.execute(
+            f"INSERT OR IGNORE INTO link_details (link, notice, notice_ms, {', '.join(columns)}) "
+            f"VALUES (?,0,0{',?' * len(columns)})",
+            (link, *details[: len(columns)]),
+        )
 
     @property
     def _detail_columns(self) -> tuple[str, ...]:
@@ -185,8 +194,10 @@ class ShareLinkRecords:
 
     def is_withdrawn(self, link: int, email: str) -> bool:
         """Returns whether the owner has withdrawn a link from this address."""
-        return bool(email and self._rows(
-            "SELECT 1 FROM link_recipients WHERE link = ? AND email = ? AND is_withdrawn", link, email))
+        return bool(
+            email
+            and self._rows("SELECT 1 FROM link_recipients WHERE link = ? AND email = ? AND is_withdrawn", link, email)
+        )
 
     def sender_of(self, link: ShareLink) -> tuple[str, str]:
         """Returns the name and the address under which other people see the owner. The address may be ""."""
@@ -206,8 +217,11 @@ class ShareLinkRecords:
     def select(self, condition: str, *values: Any, has_ended: bool = False) -> Iterator[ShareLink]:
         """Yields the links that match an SQL condition. With `has_ended`, they are those of history.py."""
         if self._settings.level >= WEB_ACCESS:
-            select = (_SELECT.format(f", {', '.join(self._detail_columns)}") + " LEFT JOIN link_details ON link = id"
-                      if self._settings.level >= RELEASE_0_4 else _SELECT.format(""))
+            select = (
+                _SELECT.format(f", {', '.join(self._detail_columns)}") + " LEFT JOIN link_details ON link = id"
+                if self._settings.level >= RELEASE_0_4
+                else _SELECT.format("")
+            )
             if has_ended:
                 select = select.replace("share_links l JOIN users USING (uid)", "ended_links l")
             for row in self._state.db.execute(f"{select} WHERE {condition}", values):
@@ -215,18 +229,25 @@ class ShareLinkRecords:
                 fields[5] = tuple(name for name in row[5].split(b"/") if name)
                 fields[9] = min(row[9], row[8] + self.max_age_ms)
                 fields[11] = tuple(row[11].split())
-                fields.append(Details() if not details or details[0] is None else
-                              Details(details[0], bool(details[1]), bool(details[2]), bool(details[3]), *details[4:]))
+                fields.append(
+                    Details()
+                    if not details or details[0] is None
+                    else Details(details[0], bool(details[1]), bool(details[2]), bool(details[3]), *details[4:])
+                )
                 yield ShareLink(*fields)
 
     def shares(self, directory: int) -> bool:
         """Returns whether a share link names the directory or one above it. It is False below feature level 13."""
         if not self._state.cache.may_have_rows["share_links"] or self._settings.level < RELEASE_0_4:
             return False
-        return self._state.db.execute(
-            "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
-            "SELECT 1 FROM above CROSS JOIN share_links ON inode = above.id AND kind = ? LIMIT 1",
-            (directory, SHARE)).fetchone() is not None
+        return (
+            self._state.db.execute(
+                "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
+                "SELECT 1 FROM above CROSS JOIN share_links ON inode = above.id AND kind = ? LIMIT 1",
+                (directory, SHARE),
+            ).fetchone()
+            is not None
+        )
 
     def is_private(self, link: ShareLink) -> bool:
         """Returns whether a link is that of a sending (sendings/)."""
@@ -271,8 +292,10 @@ class ShareLinkRecords:
             return "the file was overwritten"
         if link.details.selected and not self.selections.rows(link.id, link.inode, link.uid, limit=1):
             return "the files were moved, deleted or overwritten"
-        if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and self._state.db.execute(
-                "SELECT read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()[0]):
+        if rights_needed(link.kind, found) & ~found.rights or (
+            link.kind == REQUEST
+            and self._state.db.execute("SELECT read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()[0]
+        ):
             return "the owner has lost the rights that the link needs"
         return TEMPORARY if self.is_temporary(found) else ""
 
@@ -289,22 +312,42 @@ class ShareLinkRecords:
 
     def is_temporary(self, found: Resolved) -> bool:
         """Returns whether something is a file that no link shares, because its name is temporary."""
-        return (self._settings.level >= RELEASE_0_4 and found.kind != DIRECTORY
-                and has_temporary_name(self._namespace, found.parent, found.name))
+        return (
+            self._settings.level >= RELEASE_0_4
+            and found.kind != DIRECTORY
+            and has_temporary_name(self._namespace, found.parent, found.name)
+        )
 
     def status(self, link: ShareLink, now_ms: int) -> str:
         """Like `problem`, but also reports a link that can only finish the downloads that it has begun."""
         return self.problem(link, now_ms) or (NO_DOWNLOADS_LEFT if link.is_used_up else "")
 
-    def record(self, link: ShareLink, outcome: str, *, path: Path | None = None, member: str | None = None,
-               address: str | None = None, session: int | None = None, size: int | None = None,
-               has_terms: bool = False) -> None:
+    def record(
+        self,
+        link: ShareLink,
+        outcome: str,
+        *,
+        path: Path | None = None,
+        member: str | None = None,
+        address: str | None = None,
+        session: int | None = None,
+        size: int | None = None,
+        has_terms: bool = False,
+    ) -> None:
         """Writes an audit record about the link, or about a `path` within it."""
         path = link.path if path is None else path
         limit = MAX_TERMS_CHARS if has_terms and self._settings.level >= RELEASE_0_5 else MAX_OUTCOME_CHARS
-        self._audit.record(SHARE_LINK, user=link.user, path=path_text(path), member=member, session=session,
-                           target=self._namespace.view(link.user).label(path), address=address and clipped(address),
-                           size=size, outcome=clipped(outcome, limit))
+        self._audit.record(
+            SHARE_LINK,
+            user=link.user,
+            path=path_text(path),
+            member=member,
+            session=session,
+            target=self._namespace.view(link.user).label(path),
+            address=address and clipped(address),
+            size=size,
+            outcome=clipped(outcome, limit),
+        )
 
 
 def lacking_protection(required: Iterable[str], has_password: bool, has_code: bool) -> str:

@@ -51,12 +51,24 @@ _EMAIL = re.compile(r"[a-z0-9_.!#$%&'*+/=?^`|~-]{1,64}@[a-z0-9_.-]{1,189}")
 class ShareLinkRegistry:
     """Applies the commands that begin and end links."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, sessions: Sessions,
-                 managers: Managers, outbox: Outbox, audit: AuditWriter, history: History) -> None:
+    def __init__(
+        self,
+        state: State,
+        records: ShareLinkRecords,
+        namespace: Namespace,
+        sessions: Sessions,
+        managers: Managers,
+        outbox: Outbox,
+        audit: AuditWriter,
+        history: History,
+    ) -> None:
         self._state, self._records, self._namespace, self._history = state, records, namespace, history
         self._sessions, self._managers, self._outbox, self._audit = sessions, managers, outbox, audit
         self.handlers: Handlers = {
-            ShareLinkCreate: self._create, ShareLinkRevoke: self._revoke, ShareLinkRefused: self._refused}
+            ShareLinkCreate: self._create,
+            ShareLinkRevoke: self._revoke,
+            ShareLinkRefused: self._refused,
+        }
 
     def sweep(self) -> bool:
         """Deletes expired links. Returns True if there may be more."""
@@ -78,8 +90,7 @@ class ShareLinkRegistry:
         self._begin_purge()
 
     def revoke_all_of(self, uid: int, actor: str) -> list[int]:
-        """Deletes a user's links, and returns their IDs. The caller revokes the user's sessions, and so the visitors'.
-        """
+        """Deletes a user's links, and returns their IDs. The caller revokes the user's sessions, and so the visitors'."""
         links = list(self._records.select("uid = ? ORDER BY id", uid))
         for link in links:
             self._records.record(link, f"link {link.id} revoked by {clipped(actor) or 'an administrator'}")
@@ -104,15 +115,38 @@ class ShareLinkRegistry:
         state.db.execute(
             "INSERT INTO share_links (id, token_hash, uid, kind, path, inode, version, created_ms, expires_ms, "
             "password_hash, emails, max_downloads) VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
-            (state.index, command.token_hash, owner.uid, kind, b"/".join(found.path), found.inode,
-             content[0] if content else 0, state.now_ms, command.expires_ms, command.password_hash, " ".join(emails),
-             command.max_downloads))
-        terms = [kind, f"expires {iso(command.expires_ms)}", command.password_hash and "password",
-                 command.max_downloads and f"at most {counted(command.max_downloads, 'download')}",
-                 emails and f"code to {' '.join(emails)}", *more_terms]
+            (
+                state.index,
+                command.token_hash,
+                owner.uid,
+                kind,
+                b"/".join(found.path),
+                found.inode,
+                content[0] if content else 0,
+                state.now_ms,
+                command.expires_ms,
+                command.password_hash,
+                " ".join(emails),
+                command.max_downloads,
+            ),
+        )
+        terms = [
+            kind,
+            f"expires {iso(command.expires_ms)}",
+            command.password_hash and "password",
+            command.max_downloads and f"at most {counted(command.max_downloads, 'download')}",
+            emails and f"code to {' '.join(emails)}",
+            *more_terms,
+        ]
         (link,) = self._records.select("id = ?", state.index)
-        self._records.record(link, f"link {link.id} created: {', '.join(str(term) for term in terms if term)}",
-                             member=owner.member, address=owner.address, session=owner.session, has_terms=True)
+        self._records.record(
+            link,
+            f"link {link.id} created: {', '.join(str(term) for term in terms if term)}",
+            member=owner.member,
+            address=owner.address,
+            session=owner.session,
+            has_terms=True,
+        )
         names, recipients = (command.names, command.recipients) if isinstance(command, ShareLinkSend) else ((), ())
         is_sent = recipients or self._records.is_private(link)
         self._history.contents.record(link, MAX_SENT_ENTRIES if is_sent else MAX_SHARED_ENTRIES, names)
@@ -125,34 +159,39 @@ class ShareLinkRegistry:
         state, kind = self._state, command.kind
         owner = (writer if kind == REQUEST else reader)(state, command.session)
         if kind not in self._records.kinds_of(owner.user):
-            raise Refuse(Code.PERMISSION, f"you are not allowed to create {clipped(kind, 16)} links; ask an "
-                                          "administrator")
+            raise Refuse(
+                Code.PERMISSION, f"you are not allowed to create {clipped(kind, 16)} links; ask an administrator"
+            )
         self._check_terms(command)
-        if lacking := lacking_protection(self._records.protections_of(owner.user), bool(command.password_hash),
-                                         bool(command.emails)):
+        if lacking := lacking_protection(
+            self._records.protections_of(owner.user), bool(command.password_hash), bool(command.emails)
+        ):
             raise Refuse(Code.PERMISSION, f"an administrator requires {lacking} for your links")
         return owner
 
     def check_count(self, owner: Principal) -> None:
         """Raises Refuse(LIMIT) unless a user may have another link."""
         state = self._state
-        (count,) = state.db.execute("SELECT count(*) FROM share_links WHERE uid = ? AND expires_ms > ?",
-                                    (owner.uid, state.now_ms)).fetchone()
+        (count,) = state.db.execute(
+            "SELECT count(*) FROM share_links WHERE uid = ? AND expires_ms > ?", (owner.uid, state.now_ms)
+        ).fetchone()
         if count >= MAX_LINKS_PER_USER:
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_LINKS_PER_USER} links; revoke some first")
 
     def _check_terms(self, command: ShareLinkCreate) -> None:
         now_ms, max_age_ms = self._state.now_ms, self._records.max_age_ms
         if not now_ms < command.expires_ms <= now_ms + max_age_ms:
-            raise Refuse(Code.INVALID, "a link must expire in the future, and within "
-                                       f"{counted(max_age_ms // DAY_MS, 'day')}")
+            raise Refuse(
+                Code.INVALID, f"a link must expire in the future, and within {counted(max_age_ms // DAY_MS, 'day')}"
+            )
         if command.max_downloads and command.kind == REQUEST:
             raise Refuse(Code.INVALID, "a request link has no downloads; omit max_downloads")
         if not 0 <= command.max_downloads <= MAX_DOWNLOADS:
             raise Refuse(Code.INVALID, f"max_downloads must be 1 to {MAX_DOWNLOADS}; omit it for no limit")
         allows_utf8 = self._namespace.profiles.catalog.level >= RELEASE_0_5
         if len(command.emails) > MAX_EMAILS or not all(
-                _EMAIL.fullmatch(one) or (allows_utf8 and is_link_address(one, True)) for one in command.emails):
+            _EMAIL.fullmatch(one) or (allows_utf8 and is_link_address(one, True)) for one in command.emails
+        ):
             raise Refuse(Code.INVALID, f"emails must be at most {MAX_EMAILS} addresses like name@example.org")
         if not 0 < len(command.token_hash) <= MAX_HASH_CHARS or len(command.password_hash) > MAX_HASH_CHARS:
             raise Refuse(Code.INVALID, f"a hash has at most {MAX_HASH_CHARS} characters")
@@ -173,16 +212,22 @@ class ShareLinkRegistry:
         """Returns a link and its owner's session, or a link that an administrator may manage. Raises Refuse."""
         link = self._records.get(number)
         owner = reader(self._state, session) if session else None
-        if link is None or not (owner.uid == link.uid if owner else
-                                self._managers.has(self._managers.part_of(actor), link.user)):
+        if link is None or not (
+            owner.uid == link.uid if owner else self._managers.has(self._managers.part_of(actor), link.user)
+        ):
             raise Refuse(Code.NOT_FOUND, f"there is no link {number}")
         return link, owner
 
     def record_change(self, link: ShareLink, what: str, owner: Principal | None, actor: str) -> None:
         """Audits what the owner, or else an administrator, has done to a link."""
         if owner:
-            self._records.record(link, f"link {link.id} {what} by its owner", member=owner.member,
-                                 address=owner.address, session=owner.session)
+            self._records.record(
+                link,
+                f"link {link.id} {what} by its owner",
+                member=owner.member,
+                address=owner.address,
+                session=owner.session,
+            )
         else:
             self._records.record(link, f"link {link.id} {what} by {clipped(actor) or 'an administrator'}")
 
@@ -199,8 +244,12 @@ class ShareLinkRegistry:
     def _refused(self, command: ShareLinkRefused) -> dict[str, Any]:
         if (link := self._records.get(command.link)) is not None:
             times = f" ({command.times} times)" if command.times > 1 else ""
-            self._records.record(link, f"refused: link {link.id}{times}: {command.reason}", member=command.member,
-                                 address=command.address)
+            self._records.record(
+                link,
+                f"refused: link {link.id}{times}: {command.reason}",
+                member=command.member,
+                address=command.address,
+            )
         return {}
 
     def _begin_purge(self) -> None:
@@ -216,8 +265,10 @@ class ShareLinkRegistry:
         db, deleted = self._state.db, 0
         links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (EXPIRE_AT_ONCE,)).fetchall()
         for link in links:
-            deleted += sum(db.execute(f"DELETE FROM {table} WHERE link = ?", link).rowcount
-                           for table in ("link_files", "link_uses", "deleted_links"))
+            deleted += sum(
+                db.execute(f"DELETE FROM {table} WHERE link = ?", link).rowcount
+                for table in ("link_files", "link_uses", "deleted_links")
+            )
             if deleted >= PURGE_AT_ONCE:
                 return True
         return len(links) == EXPIRE_AT_ONCE
@@ -230,15 +281,19 @@ class ShareLinkRegistry:
         for table, column in (("share_links", "id"), ("share_link_downloads", "link"), ("share_link_codes", "link")):
             db.execute(f"DELETE FROM {table} WHERE {column} = ?", (link.id,))
         if self._namespace.profiles.catalog.level >= RELEASE_0_4:
-            for message, in db.execute("SELECT message FROM link_recipients WHERE link = ? AND state != ?",
-                                       (link.id, SENT)).fetchall():
+            for (message,) in db.execute(
+                "SELECT message FROM link_recipients WHERE link = ? AND state != ?", (link.id, SENT)
+            ).fetchall():
                 self._outbox.withdraw(message)
             if self._history.is_on:  # these messages will never be sent
-                db.execute("UPDATE link_recipients SET state = ?, mail_problem = ? WHERE link = ? AND state = ?",
-                           (FAILED, LINK_ENDED, link.id, WAITING))
+                db.execute(
+                    "UPDATE link_recipients SET state = ?, mail_problem = ? WHERE link = ? AND state = ?",
+                    (FAILED, LINK_ENDED, link.id, WAITING),
+                )
             else:
                 for table in ("link_details", "link_recipients"):
                     db.execute(f"DELETE FROM {table} WHERE link = ?", (link.id,))
             db.execute("INSERT INTO deleted_links VALUES (?)", (link.id,))
         self._namespace.releases += db.execute(
-            "DELETE FROM resumable WHERE uid = ? AND link = ?", (link.uid, link.source)).rowcount
+            "DELETE FROM resumable WHERE uid = ? AND link = ?", (link.uid, link.source)
+        ).rowcount

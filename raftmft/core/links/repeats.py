@@ -52,17 +52,29 @@ class Unfinished(NamedTuple):
         received = json.loads(self.received)
         is_in_time = self.running or now_ms < self.ended_ms + GRACE_MS
         was_resumed = self.requests and received and received[-1][1] == self.size
-        return bool(is_in_time and not self.is_running and self.repeats < MAX_REPEATS and not was_resumed
-                    and 2 * sum(end - start for start, end in received) <= self.size)
+        return bool(
+            is_in_time
+            and not self.is_running
+            and self.repeats < MAX_REPEATS
+            and not was_resumed
+            and 2 * sum(end - start for start, end in received) <= self.size
+        )
 
 
 def unfinished_of(state: State, link: int, keys: tuple[str, str], *, is_level_13: bool) -> list[Unfinished]:
     """Returns the downloads that the visitor with these keys (`Visit.keys`) has not completed, newest first."""
     columns, condition = "id, 0, version, size, has_start, requests, received", "1"
     if is_level_13:
-        columns = ("id, inode, version, size, has_start, requests, received, running, "
-                   "EXISTS (SELECT 1 FROM sessions s WHERE s.id = d.session), ended_ms, repeats")
+        columns = (
+            "id, inode, version, size, has_start, requests, received, running, "
+            "EXISTS (SELECT 1 FROM sessions s WHERE s.id = d.session), ended_ms, repeats"
+        )
         condition = "NOT is_finished"
-    return [Unfinished(*row) for row in state.db.execute(
-        f"SELECT {columns} FROM share_link_downloads d WHERE link = ? AND visitor IN (?,?) AND since_ms > ? AND "
-        f"{condition} ORDER BY id DESC", (link, *keys, state.now_ms - CONTINUE_FOR_MS))]
+    return [
+        Unfinished(*row)
+        for row in state.db.execute(
+            f"SELECT {columns} FROM share_link_downloads d WHERE link = ? AND visitor IN (?,?) AND since_ms > ? AND "
+            f"{condition} ORDER BY id DESC",
+            (link, *keys, state.now_ms - CONTINUE_FOR_MS),
+        )
+    ]

@@ -13,9 +13,11 @@ from raftmft.core.fs.namespace import ROW_COLUMNS, Rows
 from raftmft.core.state import State
 
 MAX_SELECTED = 500
-_CURRENT = ("FROM link_files f CROSS JOIN dentries d ON d.parent = :directory AND d.name = f.name AND "
-            "d.inode = f.inode CROSS JOIN inodes i ON i.id = f.inode AND f.version IN (0, i.version) "
-            "WHERE f.link = :link")
+_CURRENT = (
+    "FROM link_files f CROSS JOIN dentries d ON d.parent = :directory AND d.name = f.name AND "
+    "d.inode = f.inode CROSS JOIN inodes i ON i.id = f.inode AND f.version IN (0, i.version) "
+    "WHERE f.link = :link"
+)
 
 
 class Selected(NamedTuple):
@@ -38,26 +40,39 @@ class Selections:
 
     def names(self, link: int, limit: int = MAX_SELECTED) -> list[bytes]:
         """Returns the names that were selected, in order."""
-        return [name for name, in self._state.db.execute(
-            "SELECT name FROM link_files WHERE link = ? ORDER BY name LIMIT ?", (link, limit))]
+        return [
+            name
+            for (name,) in self._state.db.execute(
+                "SELECT name FROM link_files WHERE link = ? ORDER BY name LIMIT ?", (link, limit)
+            )
+        ]
 
     def rows(self, link: int, directory: int, uid: int, after: bytes = b"", limit: int = MAX_SELECTED) -> Rows:
         """Like `Namespace.rows`, for the current entries: the names that still have what was selected."""
         return self._state.db.execute(
             f"SELECT {ROW_COLUMNS} {_CURRENT} AND f.name > :after ORDER BY f.name LIMIT :limit",
-            {"link": link, "directory": directory, "uid": uid, "after": after, "limit": limit}).fetchall()
+            {"link": link, "directory": directory, "uid": uid, "after": after, "limit": limit},
+        ).fetchall()
 
     def current(self, link: int, directory: int) -> list[Selected]:
         """Returns the current entries, in order."""
-        return [Selected(*row) for row in self._state.db.execute(
-            f"SELECT f.name, f.inode, f.version {_CURRENT} ORDER BY f.name", {"link": link, "directory": directory})]
+        return [
+            Selected(*row)
+            for row in self._state.db.execute(
+                f"SELECT f.name, f.inode, f.version {_CURRENT} ORDER BY f.name", {"link": link, "directory": directory}
+            )
+        ]
 
     def count_current(self, link: int, directory: int) -> int:
         """Returns the number of current entries."""
-        return int(self._state.db.execute(f"SELECT count(*) {_CURRENT}",
-                                          {"link": link, "directory": directory}).fetchone()[0])
+        return int(
+            self._state.db.execute(f"SELECT count(*) {_CURRENT}", {"link": link, "directory": directory}).fetchone()[0]
+        )
 
     def has(self, link: int, directory: int, name: bytes) -> bool:
         """Returns whether a name is that of a current entry."""
-        return bool(self._state.db.execute(f"SELECT 1 {_CURRENT} AND f.name = :name",
-                                           {"link": link, "directory": directory, "name": name}).fetchone())
+        return bool(
+            self._state.db.execute(
+                f"SELECT 1 {_CURRENT} AND f.name = :name", {"link": link, "directory": directory, "name": name}
+            ).fetchone()
+        )

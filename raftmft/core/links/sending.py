@@ -44,9 +44,18 @@ _ABOUT = "recipient"
 class Sending:
     """Applies ShareLinkSend and ShareLinkWithdraw, and follows the recipients' messages."""
 
-    def __init__(self, context: Context, records: ShareLinkRecords, registry: ShareLinkRegistry, namespace: Namespace,
-                 sessions: Sessions, identities: Identities, mail: MailDomain, notices: Notices,
-                 drafts: Drafts) -> None:
+    def __init__(
+        self,
+        context: Context,
+        records: ShareLinkRecords,
+        registry: ShareLinkRegistry,
+        namespace: Namespace,
+        sessions: Sessions,
+        identities: Identities,
+        mail: MailDomain,
+        notices: Notices,
+        drafts: Drafts,
+    ) -> None:
         self._drafts = drafts
         self._state, self._settings = context.state, context.settings
         self._records, self._registry, self._namespace = records, registry, namespace
@@ -55,22 +64,38 @@ class Sending:
         self._outbox.observers[_ABOUT] = self._mail_changed
         self._outbox.obstacles[_ABOUT] = self._obstacle
         self.handlers: Handlers = {
-            ShareLinkSend: self._send, ShareLinkSendLimited: self._send, ShareLinkWithdraw: self.withdraw}
+            ShareLinkSend: self._send,
+            ShareLinkSendLimited: self._send,
+            ShareLinkWithdraw: self.withdraw,
+        }
 
     def _send(self, command: ShareLinkSend) -> dict[str, Any]:
         draft = self._drafts.sent_by(command)
         self._check(command)
         most = _limit_of(command)
         recipients = " ".join(recipient.email for recipient in command.recipients)
-        link = self._registry.create(command, [
-            command.names and f"{counted(len(command.names), 'entry', 'entries')} selected",
-            command.max_bytes and f"at most {counted(command.max_bytes, 'byte')}",
-            most and limit_text(most),
-            recipients and f"sent to {recipients}"], is_draft=draft is not None)
+        link = self._registry.create(
+            command,
+            [
+                command.names and f"{counted(len(command.names), 'entry', 'entries')} selected",
+                command.max_bytes and f"at most {counted(command.max_bytes, 'byte')}",
+                most and limit_text(most),
+                recipients and f"sent to {recipients}",
+            ],
+            is_draft=draft is not None,
+        )
         selected = [self._selected(link, found) for found in self._resolved(link, sorted(set(command.names)))]
         self._records.selections.add(link.id, selected)
-        details = Details(command.message, bool(command.shows_sender or command.recipients or command.message),
-                          command.notifies, command.asks_name, command.max_bytes, 0, len(selected), most)
+        details = Details(
+            command.message,
+            bool(command.shows_sender or command.recipients or command.message),
+            command.notifies,
+            command.asks_name,
+            command.max_bytes,
+            0,
+            len(selected),
+            most,
+        )
         self._records.add_details(link.id, details)
         if draft is not None:
             self._drafts.bind(draft, link)
@@ -131,13 +156,20 @@ class Sending:
             check_path((name,))
             path = (*link.path, name)
             inode, kind = namespace.lookup(link.inode, name) or (0, None)
-            yield (namespace.find(link.user, path, follow=False) if name in ruled else
-                   folder._replace(path=path, parent=link.inode, name=name, inode=inode, kind=kind))
+            yield (
+                namespace.find(link.user, path, follow=False)
+                if name in ruled
+                else folder._replace(path=path, parent=link.inode, name=name, inode=inode, kind=kind)
+            )
 
     def _selected(self, link: ShareLink, found: Resolved) -> Selected:
         name, namespace = found.name, self._namespace
-        if found.kind is None and self._state.db.execute(
-                "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone():
+        if (
+            found.kind is None
+            and self._state.db.execute(
+                "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)
+            ).fetchone()
+        ):
             raise Refuse(Code.BUSY, f"{text_of(name)} is still being inspected; try again in a moment")
         if found.kind is None:
             raise Refuse(Code.NOT_FOUND, f"{text_of(name)} does not exist; it may have been moved or deleted")
@@ -158,16 +190,23 @@ class Sending:
             return self._records.selections.current(link.id, link.inode)
         return [Selected(name, link.inode, link.version) for name in link.path[-1:] if link.kind == SHARE]
 
-    def mail(self, link: ShareLink, recipients: Sequence[Addressee], owner: Principal,
-             selected: Sequence[Selected] = ()) -> None:
+    def mail(
+        self, link: ShareLink, recipients: Sequence[Addressee], owner: Principal, selected: Sequence[Selected] = ()
+    ) -> None:
         """Queues a message for each recipient, and stores those who are new with their tokens. Raises Refuse."""
         self._limits.take(self._limits.of_user(owner.uid), len(recipients))
         sender, reply_to = self._records.sender_of(link)
         shown = selected or self._entries(link)
-        values = {"sender": sender, "reply_to": reply_to, "message": link.details.message, "count": len(shown),
-                  "entries": [self._described(entry) for entry in shown[:MAX_NAMED_IN_MAIL]],
-                  "max_bytes": link.details.max_bytes, "has_password": bool(link.password_hash),
-                  "needs_code": bool(link.emails)}
+        values = {
+            "sender": sender,
+            "reply_to": reply_to,
+            "message": link.details.message,
+            "count": len(shown),
+            "entries": [self._described(entry) for entry in shown[:MAX_NAMED_IN_MAIL]],
+            "max_bytes": link.details.max_bytes,
+            "has_password": bool(link.password_hash),
+            "needs_code": bool(link.emails),
+        }
         if link.details.max_per_recipient:
             values["max_per_recipient"] = link.details.max_per_recipient
         for recipient in recipients:
@@ -181,12 +220,23 @@ class Sending:
         if not 0 < len(recipient.token_hash) <= MAX_HASH_CHARS or self._records.by_token_hash(recipient.token_hash):
             raise Refuse(Code.EXISTS, "another link has this token; try again")
         self._limits.take(self._limits.of_address("link", recipient.email))
-        number = self._outbox.add(Message(f"link-{link.kind}", recipient.email, link.user, values, recipient.sealed,
-                                          link.expires_ms, f"{_ABOUT}:{link.id}"), member)
+        number = self._outbox.add(
+            Message(
+                f"link-{link.kind}",
+                recipient.email,
+                link.user,
+                values,
+                recipient.sealed,
+                link.expires_ms,
+                f"{_ABOUT}:{link.id}",
+            ),
+            member,
+        )
         self._state.db.execute(
             "INSERT INTO link_recipients (link, email, token_hash, message, state, is_withdrawn, files, used_ms) "
             "VALUES (?1,?2,?3,?4,?5,0,0,0) ON CONFLICT (link, email) DO UPDATE SET message = ?4, state = ?5",
-            (link.id, recipient.email, recipient.token_hash, number, WAITING))
+            (link.id, recipient.email, recipient.token_hash, number, WAITING),
+        )
 
     def _obstacle(self, message: Message) -> str:
         """Disabling an account that sends spam must also stop what it has queued."""
@@ -197,23 +247,29 @@ class Sending:
     def _mail_changed(self, message: Message, state: str, _error: str) -> None:
         link = self._records.get(int(message.about.partition(":")[2]))
         state = {WAITING: WAITING, DONE: SENT}.get(state, FAILED)
-        is_news = link is not None and self._state.db.execute(
-            "UPDATE link_recipients SET state = ?1 WHERE link = ?2 AND email = ?3 AND state != ?1",
-            (state, link.id, message.to)).rowcount
+        is_news = (
+            link is not None
+            and self._state.db.execute(
+                "UPDATE link_recipients SET state = ?1 WHERE link = ?2 AND email = ?3 AND state != ?1",
+                (state, link.id, message.to),
+            ).rowcount
+        )
         if link is not None and is_news and state == FAILED:
             self._notices.add(link, UNDELIVERED, message.to)
 
     def withdraw(self, command: ShareLinkWithdraw) -> dict[str, Any]:
         """Applies ShareLinkWithdraw."""
         link, owner = self._registry.managed(command.link, command.session, command.actor)
-        row = self._state.db.execute("SELECT message, is_withdrawn FROM link_recipients WHERE link = ? AND email = ?",
-                                     (link.id, command.email)).fetchone()
+        row = self._state.db.execute(
+            "SELECT message, is_withdrawn FROM link_recipients WHERE link = ? AND email = ?", (link.id, command.email)
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, f"link {link.id} was not sent to {clipped(command.email)}")
         if row[1]:
             return {"sessions": []}
-        self._state.db.execute("UPDATE link_recipients SET is_withdrawn = 1 WHERE link = ? AND email = ?",
-                               (link.id, command.email))
+        self._state.db.execute(
+            "UPDATE link_recipients SET is_withdrawn = 1 WHERE link = ? AND email = ?", (link.id, command.email)
+        )
         self._outbox.withdraw(row[0])
         self._registry.record_change(link, f"withdrawn from {command.email}", owner, command.actor)
         self._namespace.releases += self._identities.drop_uploads(link.source, command.email)

@@ -47,29 +47,41 @@ def has_attempt(link: ShareLink, now_ms: int) -> bool:
 class Unlocking:
     """Applies the commands about passwords and codes."""
 
-    def __init__(self, context: Context, records: ShareLinkRecords, brute_force: BruteForceProtection,
-                 mail: MailDomain) -> None:
+    def __init__(
+        self, context: Context, records: ShareLinkRecords, brute_force: BruteForceProtection, mail: MailDomain
+    ) -> None:
         self._state, self._settings = context.state, context.settings
         self._records, self._brute_force, self._mail = records, brute_force, mail
         mail.outbox.observers[TEMPLATE] = self._mail_changed
-        self.handlers: Handlers = {ShareLinkTry: self._try, ShareLinkTried: self._tried,
-                                   ShareLinkWrongPassword: self._tried,
-                                   ShareLinkCodeIssue: self._issue, ShareLinkCodeSend: self._send,
-                                   ShareLinkCodeRedeem: self._redeem}
+        self.handlers: Handlers = {
+            ShareLinkTry: self._try,
+            ShareLinkTried: self._tried,
+            ShareLinkWrongPassword: self._tried,
+            ShareLinkCodeIssue: self._issue,
+            ShareLinkCodeSend: self._send,
+            ShareLinkCodeRedeem: self._redeem,
+        }
 
     def may_mail(self, link: ShareLink, email: str, now_ms: int) -> bool:
         """Returns whether the address is one of the link's, and the limits allow a code to be sent to it."""
         is_recent = self._state.db.execute(
             "SELECT 1 FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ?",
-            (link.id, email, now_ms - CODE_EVERY_MS)).fetchone()
-        return (email in link.emails and not is_recent and not self._records.is_withdrawn(link.id, email)
-                and self._mail_busy_ms(link.uid) - now_ms <= (MAX_MAILS - 1) * MAIL_EVERY_MS)
+            (link.id, email, now_ms - CODE_EVERY_MS),
+        ).fetchone()
+        return (
+            email in link.emails
+            and not is_recent
+            and not self._records.is_withdrawn(link.id, email)
+            and self._mail_busy_ms(link.uid) - now_ms <= (MAX_MAILS - 1) * MAIL_EVERY_MS
+        )
 
     def may_send(self, link: ShareLink, email: str, now_ms: int) -> bool:
         """Like `may_mail`, with the limits that ShareLinkCodeSend adds, so that a refused request needs no commit."""
         outbox, limits = self._mail.outbox, self._mail.limits
-        return self.may_mail(link, email, now_ms) and (self._settings.level < RELEASE_0_4 or not (
-            outbox.is_full or limits.wait_ms(limits.of_address(TEMPLATE, email), now_ms)))
+        return self.may_mail(link, email, now_ms) and (
+            self._settings.level < RELEASE_0_4
+            or not (outbox.is_full or limits.wait_ms(limits.of_address(TEMPLATE, email), now_ms))
+        )
 
     def _try(self, command: ShareLinkTry) -> dict[str, Any]:
         self._spend(self._with_attempt(command.link))
@@ -88,10 +100,14 @@ class Unlocking:
         link, db, now_ms = self._records.usable(command.link), self._state.db, self._state.access_ms
         if not self.may_mail(link, command.email, now_ms):
             raise Refuse(Code.LIMIT, "no code may be sent to this address now")
-        db.execute("INSERT OR REPLACE INTO share_link_codes VALUES (?,?,?,?)",
-                   (link.id, command.email, command.code_hash, now_ms))
-        db.execute("INSERT OR REPLACE INTO share_link_mail VALUES (?,?)",
-                   (link.uid, max(now_ms, self._mail_busy_ms(link.uid)) + MAIL_EVERY_MS))
+        db.execute(
+            "INSERT OR REPLACE INTO share_link_codes VALUES (?,?,?,?)",
+            (link.id, command.email, command.code_hash, now_ms),
+        )
+        db.execute(
+            "INSERT OR REPLACE INTO share_link_mail VALUES (?,?)",
+            (link.uid, max(now_ms, self._mail_busy_ms(link.uid)) + MAIL_EVERY_MS),
+        )
         self._record(link, command, f"link {link.id}: code requested for {command.email}")
         return {}
 
@@ -99,9 +115,18 @@ class Unlocking:
         self._issue(command)
         self._mail.limits.take(self._mail.limits.of_address(TEMPLATE, command.email))
         link = self._records.usable(command.link)
-        self._mail.outbox.add(Message(TEMPLATE, command.email, link.user, {}, command.sealed,
-                                      self._state.access_ms + CODE_LIFETIME_MS, f"{TEMPLATE}:{link.id}"),
-                              command.member)
+        self._mail.outbox.add(
+            Message(
+                TEMPLATE,
+                command.email,
+                link.user,
+                {},
+                command.sealed,
+                self._state.access_ms + CODE_LIFETIME_MS,
+                f"{TEMPLATE}:{link.id}",
+            ),
+            command.member,
+        )
         return {}
 
     def _mail_changed(self, message: Message, state: str, error: str) -> None:
@@ -110,13 +135,19 @@ class Unlocking:
 
     def _redeem(self, command: ShareLinkCodeRedeem) -> dict[str, Any]:
         link, db = self._with_attempt(command.link), self._state.db
-        row = db.execute("SELECT code_hash FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ? "
-                         "AND code_hash != ''", (link.id, command.email, self._state.access_ms - CODE_LIFETIME_MS)
-                         ).fetchone()
+        row = db.execute(
+            "SELECT code_hash FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ? AND code_hash != ''",
+            (link.id, command.email, self._state.access_ms - CODE_LIFETIME_MS),
+        ).fetchone()
         if row is None or not hmac.compare_digest(row[0].encode(), command.code_hash.encode()):
             self._spend(link)
-            self._wrong(link, command, f"wrong code for {command.email}" if command.email in link.emails
-                        else "code for an address that is not listed")
+            self._wrong(
+                link,
+                command,
+                f"wrong code for {command.email}"
+                if command.email in link.emails
+                else "code for an address that is not listed",
+            )
             return {"is_correct": False}
         # The row stays, because it also limits the rate of mail.
         db.execute("UPDATE share_link_codes SET code_hash = '' WHERE link = ? AND email = ?", (link.id, command.email))
@@ -130,12 +161,15 @@ class Unlocking:
         return link
 
     def _spend(self, link: ShareLink) -> None:
-        self._state.db.execute("UPDATE share_links SET guesses_ms = ? WHERE id = ?",
-                               (max(link.guesses_ms, self._state.access_ms) + GUESS_EVERY_MS, link.id))
+        self._state.db.execute(
+            "UPDATE share_links SET guesses_ms = ? WHERE id = ?",
+            (max(link.guesses_ms, self._state.access_ms) + GUESS_EVERY_MS, link.id),
+        )
 
     def _refund(self, link: ShareLink) -> None:
-        self._state.db.execute("UPDATE share_links SET guesses_ms = guesses_ms - ? WHERE id = ?",
-                               (GUESS_EVERY_MS, link.id))
+        self._state.db.execute(
+            "UPDATE share_links SET guesses_ms = guesses_ms - ? WHERE id = ?", (GUESS_EVERY_MS, link.id)
+        )
 
     def _wrong(self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeRedeem, reason: str) -> None:
         self._record(link, command, f"refused: link {link.id}: {reason}")
@@ -145,8 +179,9 @@ class Unlocking:
         if not self._brute_force.fail(command.address, link.source, fingerprint):
             self._refund(link)
 
-    def _record(self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeIssue | ShareLinkCodeRedeem,
-                outcome: str) -> None:
+    def _record(
+        self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeIssue | ShareLinkCodeRedeem, outcome: str
+    ) -> None:
         self._records.record(link, outcome, member=command.member, address=command.address)
 
     def _mail_busy_ms(self, uid: int) -> int:

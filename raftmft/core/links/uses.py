@@ -65,19 +65,31 @@ class Uses:
             return []
         db, end = self._state.db, page * MAX_USES
         source = "FROM link_uses INDEXED BY link_uses_by_file WHERE link = ?"
-        latest = [db.execute(f"SELECT number {source} AND email = ? ORDER BY number DESC LIMIT ?",
-                             (link, email, end)).fetchall()
-                  for email, in db.execute(f"SELECT DISTINCT email {source} ORDER BY email", (link,)).fetchall()]
-        chosen = list(filter(None, chain(*zip_longest(*latest))))[end - MAX_USES:end]
-        return [Use(*row) for row in db.execute(
-            "SELECT time_ms, email, name, path, size FROM link_uses WHERE link = ? AND number IN "
-            f"({','.join(str(number) for number, in chosen)}) ORDER BY number DESC", (link,))]
+        latest = [
+            db.execute(
+                f"SELECT number {source} AND email = ? ORDER BY number DESC LIMIT ?", (link, email, end)
+            ).fetchall()
+            for (email,) in db.execute(f"SELECT DISTINCT email {source} ORDER BY email", (link,)).fetchall()
+        ]
+        chosen = list(filter(None, chain(*zip_longest(*latest))))[end - MAX_USES : end]
+        return [
+            Use(*row)
+            for row in db.execute(
+                "SELECT time_ms, email, name, path, size FROM link_uses WHERE link = ? AND number IN "
+                f"({','.join(str(number) for (number,) in chosen)}) ORDER BY number DESC",
+                (link,),
+            )
+        ]
 
     def activity(self, link: ShareLink, page: int) -> Activity:
         """Returns a page, counted from 1, of what a link has offered and transferred."""
         files, uses = self._history.contents.of(link, page), self.of(link.id, page)
-        has_more_uses = len(uses) == MAX_USES and self._state.db.execute(
-            "SELECT 1 FROM link_uses WHERE link = ? LIMIT 1 OFFSET ?", (link.id, page * MAX_USES)).fetchone()
+        has_more_uses = (
+            len(uses) == MAX_USES
+            and self._state.db.execute(
+                "SELECT 1 FROM link_uses WHERE link = ? LIMIT 1 OFFSET ?", (link.id, page * MAX_USES)
+            ).fetchone()
+        )
         return Activity(files, uses, bool(has_more_uses) or files.total > page * PAGE_FILES)
 
     def downloaded(self, session: int, member: str, path: str, size: int) -> None:
@@ -87,13 +99,15 @@ class Uses:
             folder = path_text(link.path[:-1] if link.version else link.path)
             self._add(link, visitor, member, path.removeprefix(folder).removeprefix("/"), size)
 
-    def uploaded(self, link: ShareLink, visitor: Visitor, member: str, name: bytes, size: int, *,
-                 is_pending: bool) -> None:
+    def uploaded(
+        self, link: ShareLink, visitor: Visitor, member: str, name: bytes, size: int, *, is_pending: bool
+    ) -> None:
         """Notes the file that this entry has published, or has left pending."""
         self._charge(link, size)
         if is_pending:
-            self._state.db.execute("INSERT INTO link_pending VALUES (?,?,?,?)",
-                                   (self._state.index, link.id, visitor.email, visitor.name))
+            self._state.db.execute(
+                "INSERT INTO link_pending VALUES (?,?,?,?)", (self._state.index, link.id, visitor.email, visitor.name)
+            )
         else:
             self._add(link, visitor, member, text_of(name), size)
 
@@ -103,8 +117,7 @@ class Uses:
             self._add(*file)
 
     def refused(self, number: int, _reason: str) -> None:
-        """Notes that a pending file of any session is being deleted. Its visitor has left, so only the owner learns it.
-        """
+        """Notes that a pending file of any session is being deleted. Its visitor has left, so only the owner learns it."""
         if (file := self._pending(number)) is not None:
             self._charge(file.link, -file.size)
             if file.link.details.notifies:
@@ -119,17 +132,27 @@ class Uses:
 
     def _keeps(self, link: ShareLink, number: int) -> bool:
         """Decides whether a use stays although it is no longer among the latest, and counts it if so."""
-        return self._history.is_on and self._state.db.execute(
-            "INSERT INTO link_use_counts SELECT link, email, 1 FROM link_uses u WHERE link = ?1 AND number = ?2 AND "
-            "NOT (?3 AND EXISTS (SELECT 1 FROM link_uses INDEXED BY link_uses_by_file WHERE link = ?1 AND "
-            "email = u.email AND path = u.path AND number < ?2)) "
-            "ON CONFLICT (link, email) DO UPDATE SET kept = kept + 1 WHERE kept < ?4",
-            (link.id, number, link.kind == SHARE, MAX_OLDER_USES)).rowcount > 0
+        return (
+            self._history.is_on
+            and self._state.db.execute(
+                "INSERT INTO link_use_counts SELECT link, email, 1 FROM link_uses u WHERE link = ?1 AND number = ?2 AND "
+                "NOT (?3 AND EXISTS (SELECT 1 FROM link_uses INDEXED BY link_uses_by_file WHERE link = ?1 AND "
+                "email = u.email AND path = u.path AND number < ?2)) "
+                "ON CONFLICT (link, email) DO UPDATE SET kept = kept + 1 WHERE kept < ?4",
+                (link.id, number, link.kind == SHARE, MAX_OLDER_USES),
+            ).rowcount
+            > 0
+        )
 
     def _pending(self, number: int) -> _Pending | None:
-        row = self._identities.is_on and self._state.db.execute(
-            "SELECT link, email, p.name, member, held.name, size FROM link_pending p CROSS JOIN held USING (id) "
-            "CROSS JOIN inodes USING (id) WHERE p.id = ?", (number,)).fetchone()
+        row = (
+            self._identities.is_on
+            and self._state.db.execute(
+                "SELECT link, email, p.name, member, held.name, size FROM link_pending p CROSS JOIN held USING (id) "
+                "CROSS JOIN inodes USING (id) WHERE p.id = ?",
+                (number,),
+            ).fetchone()
+        )
         if not row or (link := self._link(row[0])) is None:
             return None
         _, email, visitor_name, member, name, size = row
@@ -140,14 +163,22 @@ class Uses:
 
     def _add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
         db, path = self._state.db, clipped(path, MAX_PATH_CHARS)
-        is_repeated = link.kind == SHARE and db.execute("SELECT 1 FROM link_uses WHERE link = ? AND email = ? AND "
-                                                        "path = ?", (link.id, visitor.email, path)).fetchone()
+        is_repeated = (
+            link.kind == SHARE
+            and db.execute(
+                "SELECT 1 FROM link_uses WHERE link = ? AND email = ? AND path = ?", (link.id, visitor.email, path)
+            ).fetchone()
+        )
         (last,) = db.execute("SELECT coalesce(max(number), 0) FROM link_uses WHERE link = ?", (link.id,)).fetchone()
-        db.execute("INSERT INTO link_uses VALUES (?,?,?,?,?,?,?)",
-                   (link.id, last + 1, self._state.now_ms, visitor.email, visitor.name, path, size))
+        db.execute(
+            "INSERT INTO link_uses VALUES (?,?,?,?,?,?,?)",
+            (link.id, last + 1, self._state.now_ms, visitor.email, visitor.name, path, size),
+        )
         if not self._keeps(link, last + 1 - MAX_USES):
             db.execute("DELETE FROM link_uses WHERE link = ? AND number = ?", (link.id, last + 1 - MAX_USES))
-        db.execute("UPDATE link_recipients SET files = files + ?, used_ms = ? WHERE link = ? AND email = ?",
-                   (not is_repeated, self._state.now_ms, link.id, visitor.email))
+        db.execute(
+            "UPDATE link_recipients SET files = files + ?, used_ms = ? WHERE link = ? AND email = ?",
+            (not is_repeated, self._state.now_ms, link.id, visitor.email),
+        )
         if link.details.notifies:
             self._notices.add(link, DOWNLOADED if link.kind == SHARE else UPLOADED, visitor.label, path, member=member)

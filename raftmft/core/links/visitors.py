@@ -80,8 +80,9 @@ def method_of(link: int, email: str) -> str:
 class Visitors(VisitorPolicy):
     """Decides what visitors may do. `handlers` wrap those of `inner`."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses,
-                 inner: Handlers) -> None:
+    def __init__(
+        self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses, inner: Handlers
+    ) -> None:
         self._state, self._records, self._namespace = state, records, fs.namespace
         self._identities, self._uses, self._renaming = identities, uses, fs.renaming
         self._uploads, self._inner = fs.uploads, dict(inner)
@@ -107,11 +108,14 @@ class Visitors(VisitorPolicy):
         if not who.is_visitor:
             raise Refuse(Code.PERMISSION, "the session does not belong to a link")
         source, method = self._state.db.execute(
-            "SELECT source, method FROM sessions WHERE id = ?", (who.session,)).fetchone()
+            "SELECT source, method FROM sessions WHERE id = ?", (who.session,)
+        ).fetchone()
         link = self._records.usable(int(source.partition(":")[2]), now_ms)
         if kind not in (None, link.kind):
-            raise Refuse(Code.PERMISSION, "this link is only for downloads" if link.kind == SHARE
-                         else "this link is only for uploads")
+            raise Refuse(
+                Code.PERMISSION,
+                "this link is only for downloads" if link.kind == SHARE else "this link is only for uploads",
+            )
         visitor = self._identities.visitor_of(who.session) or Visitor("", link.id, "", "")
         email = visitor.email or method.removeprefix(VISITOR_METHOD).partition(" ")[2]
         if self._records.is_withdrawn(link.id, email):
@@ -134,7 +138,7 @@ class Visitors(VisitorPolicy):
             found = self._namespace.find(link.user, path, follow=follow)
         except Refuse:
             raise not_found(path) from None  # the reason could describe what is outside the link
-        is_inside = path[:len(link.path)] == found.path[:len(link.path)] == link.path
+        is_inside = path[: len(link.path)] == found.path[: len(link.path)] == link.path
         is_same_mount = found.rule.mount == self._namespace.view(link.user).rule(link.path).mount
         if not (is_inside and is_same_mount and found.inode and found.rights & READ):
             raise not_found(path)
@@ -145,8 +149,11 @@ class Visitors(VisitorPolicy):
         return found
 
     def _is_selected(self, link: ShareLink, path: Path) -> bool:
-        return (not link.details.selected or path == link.path
-                or self._records.selections.has(link.id, link.inode, path[len(link.path)]))
+        return (
+            not link.details.selected
+            or path == link.path
+            or self._records.selections.has(link.id, link.inode, path[len(link.path)])
+        )
 
     def _is_unfinished(self, link: ShareLink, parent: int, name: bytes) -> bool:
         if self._records.is_private(link):  # only a complete draft is sent
@@ -180,12 +187,16 @@ class Visitors(VisitorPolicy):
         step = max(limit, LEAST_ROWS_A_QUERY)
         shown: Rows = []
         for _ in range(0, limit + MAX_HIDDEN, step):
-            rows = (self._records.selections.rows(link.id, link.inode, link.uid, after or b"", step) if is_selection
-                    else self._namespace.rows(who.user, path, after, step))
+            rows = (
+                self._records.selections.rows(link.id, link.inode, link.uid, after or b"", step)
+                if is_selection
+                else self._namespace.rows(who.user, path, after, step)
+            )
             if isinstance(rows, Rejection):
                 raise Refuse(rows.code, rows.text)
-            shown += [row for row in rows
-                      if row[0] not in hidden and not self._is_unfinished(link, directory.inode, row[0])]
+            shown += [
+                row for row in rows if row[0] not in hidden and not self._is_unfinished(link, directory.inode, row[0])
+            ]
             if len(shown) >= limit or len(rows) < step:
                 return shown[:limit]
             after = rows[-1][0]
@@ -227,9 +238,14 @@ class Visitors(VisitorPolicy):
     def check_unfinished(self, who: Principal) -> None:
         """See VisitorPolicy."""
         link = self.visit(who, REQUEST).link
-        if link.details.max_bytes and self._state.db.execute(
+        if (
+            link.details.max_bytes
+            and self._state.db.execute(
                 "SELECT total(size) FROM resumable WHERE uid = ? AND link = ? AND NOT is_complete",
-                (link.uid, link.source)).fetchone()[0] > UNFINISHED_FACTOR * link.details.max_bytes:
+                (link.uid, link.source),
+            ).fetchone()[0]
+            > UNFINISHED_FACTOR * link.details.max_bytes
+        ):
             raise Refuse(Code.QUOTA, "the unfinished uploads of this link use too much space")
 
     def free_path(self, who: Principal, path: Path) -> Path:
@@ -248,13 +264,27 @@ class Visitors(VisitorPolicy):
     def _uploaded(self, visit: Visit, name: bytes, size: int, *, is_pending: bool) -> None:
         """Counts and audits a finished upload."""
         who, link = visit.who, visit.link
-        self._state.db.execute("UPDATE share_links SET uploads = uploads + 1, used_ms = ? WHERE id = ?",
-                               (self._state.now_ms, link.id))
-        self._records.record(link, f"ok: link {link.id} upload{visit.by}", path=(*link.path, name), size=size,
-                             member=who.member, address=who.address, session=who.session)
+        self._state.db.execute(
+            "UPDATE share_links SET uploads = uploads + 1, used_ms = ? WHERE id = ?", (self._state.now_ms, link.id)
+        )
+        self._records.record(
+            link,
+            f"ok: link {link.id} upload{visit.by}",
+            path=(*link.path, name),
+            size=size,
+            member=who.member,
+            address=who.address,
+            session=who.session,
+        )
         if self._identities.is_on:
-            self._uses.uploaded(link, Visitor(visit.identity, link.id, visit.email, visit.name), who.member, name, size,
-                                is_pending=is_pending)
+            self._uses.uploaded(
+                link,
+                Visitor(visit.identity, link.id, visit.email, visit.name),
+                who.member,
+                name,
+                size,
+                is_pending=is_pending,
+            )
 
     def _begin(self, command: BeginUpload) -> dict[str, Any]:
         who = session_of(self._state, command.session)
@@ -263,7 +293,8 @@ class Visitors(VisitorPolicy):
         path, left = self.free_path(who, command.path), self.check_size(who, 0)
         self._namespace.sent_names.put(self.visit(who).link.inode, path[-1], command.path[-1:])
         value = self._inner[BeginUpload](
-            replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None))
+            replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None)
+        )
         return value | {"most": min(left, value.get("most", left))} if left else value
 
     def _publish(self, command: Publish | ScreenedPublish) -> dict[str, Any]:
@@ -294,29 +325,43 @@ class Visitors(VisitorPolicy):
         if self._is_free(link, name):
             return name
         # A check before the command sees the index of the previous entry, which may have used it as its number.
-        numbers = (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index,
-                   *([self._state.index + 1] if self._identities.is_on else []))
+        numbers = (
+            *range(2, MAX_NUMBERED_NAMES + 1),
+            self._state.index,
+            *([self._state.index + 1] if self._identities.is_on else []),
+        )
         if free_name := self._renaming.free_name(link.user, name, numbers, partial(self._is_free, link)):
             return free_name
         raise Refuse(Code.CONFLICT, "the file cannot be stored now; try again")
 
     def _is_published(self, link: ShareLink, name: bytes) -> bool:
-        return self._namespace.lookup(link.inode, name) is not None or bool(self._state.db.execute(
-            "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone())
+        return self._namespace.lookup(link.inode, name) is not None or bool(
+            self._state.db.execute("SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone()
+        )
 
     def _is_wanted_by_user(self, link: ShareLink, name: bytes) -> bool:
         """Returns whether a user has an unfinished upload to the name. One of the two files would be lost."""
-        return self._identities.is_on and bool(self._state.db.execute(
-            f"SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 AND {NOT_BY_VISITOR} UNION ALL "
-            "SELECT 1 FROM resumable WHERE parent = ?1 AND name = ?2 AND link NOT GLOB 'link:*' UNION ALL "
-            "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone())
+        return self._identities.is_on and bool(
+            self._state.db.execute(
+                f"SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 AND {NOT_BY_VISITOR} UNION ALL "
+                "SELECT 1 FROM resumable WHERE parent = ?1 AND name = ?2 AND link NOT GLOB 'link:*' UNION ALL "
+                "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1",
+                (link.inode, name),
+            ).fetchone()
+        )
 
     def _is_free(self, link: ShareLink, name: bytes) -> bool:
-        if self._identities.is_on and self._state.db.execute(
-                "SELECT 1 FROM resumable WHERE parent = ? AND name = ? LIMIT 1", (link.inode, name)).fetchone():
+        if (
+            self._identities.is_on
+            and self._state.db.execute(
+                "SELECT 1 FROM resumable WHERE parent = ? AND name = ? LIMIT 1", (link.inode, name)
+            ).fetchone()
+        ):
             return False
         is_written = self._state.db.execute(
             "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 UNION ALL "
-            "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone()
+            "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1",
+            (link.inode, name),
+        ).fetchone()
         has_own_rule = name in self._namespace.view(link.user).ways.get(link.path, ())
         return not (is_written or has_own_rule or self._is_published(link, name))

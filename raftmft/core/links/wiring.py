@@ -27,19 +27,44 @@ from raftmft.core.wiring import Context, combine
 class ShareLinksDomain:
     """The components for share links. `handlers` has their own handlers, and wrappers for some of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, mail: MailDomain,
-                 inspection: Inspection, trash_store: TrashStore, inner: Handlers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        identity: IdentityDomain,
+        mail: MailDomain,
+        inspection: Inspection,
+        trash_store: TrashStore,
+        inner: Handlers,
+    ) -> None:
         state, namespace = context.state, fs.namespace
         self.records = ShareLinkRecords(context, namespace)
         self.history = History(context, self.records, namespace)
-        self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
-                                          mail.outbox, context.audit, self.history)
+        self.registry = ShareLinkRegistry(
+            state,
+            self.records,
+            namespace,
+            identity.sessions,
+            identity.managers,
+            mail.outbox,
+            context.audit,
+            self.history,
+        )
         self.identities = Identities(context, inner)
         self._notices = notices = Notices(state, namespace.profiles, mail)
         self.uses = Uses(state, self.history, self.identities, notices)
         self.drafts = Drafts(context, self.records, namespace, trash_store)
-        sending = Sending(context, self.records, self.registry, namespace, identity.sessions, self.identities, mail,
-                          notices, self.drafts)
+        sending = Sending(
+            context,
+            self.records,
+            self.registry,
+            namespace,
+            identity.sessions,
+            self.identities,
+            mail,
+            notices,
+            self.drafts,
+        )
         self.sending = sending
         self.visitors = Visitors(state, self.records, fs, self.identities, self.uses, inner)
         self.mail_problems = MailProblems(context, self.records, mail.outbox, notices)

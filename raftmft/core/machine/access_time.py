@@ -36,24 +36,41 @@ def move_back_deadlines(state: State, options: Options) -> bool:
     future_ms = now_ms + MAX_LEAD_MS
 
     def update(table: str, key: str, change: str, condition: str) -> int:
-        return state.db.execute(f"UPDATE {table} SET {change} WHERE ({key}) IN (SELECT {key} FROM {table} "
-                                f"WHERE {condition} ORDER BY {key} LIMIT {ROWS_AT_ONCE})").rowcount
+        return state.db.execute(
+            f"UPDATE {table} SET {change} WHERE ({key}) IN (SELECT {key} FROM {table} "
+            f"WHERE {condition} ORDER BY {key} LIMIT {ROWS_AT_ONCE})"
+        ).rowcount
 
-    counts = [update(table, key, f"{column} = {now_ms + longest_ms}", f"{column} > {future_ms + longest_ms}")
-              for table, key, column, longest_ms in (
-                  ("guesses", "network, user", "until_ms", 1000 * options.get(WINDOW_KEY)),
-                  ("offenders", "network", "until_ms", MAX_BAN_MS + REMEMBERED_MS),
-                  ("login_refusals", refusals.KEY, "until_ms", refusals.KEPT_MS),
-                  ("network_logins", "network, uid", "until_ms", RECENT_MS),
-                  ("wrong_secrets", "network, user, fingerprint", "until_ms", SECRET_KEPT_MS),
-                  ("tokens", "token", "expires_ms", MAX_TTL_MS),
-                  ("share_links", "id", "guesses_ms", MAX_GUESSES * GUESS_EVERY_MS),
-                  ("share_link_codes", "link, email", "sent_ms", 0),
-                  ("share_link_mail", "uid", "busy_ms", MAX_MAILS * MAIL_EVERY_MS))]
-    counts += [update(table, key, f"step = {now_ms // STEP_MS + EARLY_LATE_STEPS}",
-                      f"step > {(now_ms + MAX_CODE_WAIT_MS) // STEP_MS}")
-               for table, key in (("totp", "uid"), ("admins", "name"))]
+    counts = [
+        update(table, key, f"{column} = {now_ms + longest_ms}", f"{column} > {future_ms + longest_ms}")
+        for table, key, column, longest_ms in (
+            ("guesses", "network, user", "until_ms", 1000 * options.get(WINDOW_KEY)),
+            ("offenders", "network", "until_ms", MAX_BAN_MS + REMEMBERED_MS),
+            ("login_refusals", refusals.KEY, "until_ms", refusals.KEPT_MS),
+            ("network_logins", "network, uid", "until_ms", RECENT_MS),
+            ("wrong_secrets", "network, user, fingerprint", "until_ms", SECRET_KEPT_MS),
+            ("tokens", "token", "expires_ms", MAX_TTL_MS),
+            ("share_links", "id", "guesses_ms", MAX_GUESSES * GUESS_EVERY_MS),
+            ("share_link_codes", "link, email", "sent_ms", 0),
+            ("share_link_mail", "uid", "busy_ms", MAX_MAILS * MAIL_EVERY_MS),
+        )
+    ]
+    counts += [
+        update(
+            table,
+            key,
+            f"step = {now_ms // STEP_MS + EARLY_LATE_STEPS}",
+            f"step > {(now_ms + MAX_CODE_WAIT_MS) // STEP_MS}",
+        )
+        for table, key in (("totp", "uid"), ("admins", "name"))
+    ]
     counts.append(update("mail_limits", "key", f"full_ms = {now_ms}", f"full_ms > {future_ms + 24 * HOUR_MS}"))
-    counts.append(update("bans", "network", f"until_ms = until_ms - since_ms + {now_ms}, since_ms = {now_ms}",
-                         f"actor = '{ACTOR}' AND until_ms > 0 AND since_ms > {future_ms}"))
+    counts.append(
+        update(
+            "bans",
+            "network",
+            f"until_ms = until_ms - since_ms + {now_ms}, since_ms = {now_ms}",
+            f"actor = '{ACTOR}' AND until_ms > 0 AND since_ms > {future_ms}",
+        )
+    )
     return ROWS_AT_ONCE in counts

@@ -61,8 +61,9 @@ def open_reader(path: str, timeout_s: float = 5.0) -> sqlite3.Connection:
     After BEGIN, its first SELECT pins a consistent view. Raises CorruptFile if the file belongs to another program or
     has an unknown format, and sqlite3.OperationalError if it does not exist. `timeout_s` limits each wait for a lock.
     """
-    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", timeout=timeout_s, uri=True, isolation_level=None,
-                         check_same_thread=False)
+    db = sqlite3.connect(
+        f"file:{_uri_path(path)}?mode=ro", timeout=timeout_s, uri=True, isolation_level=None, check_same_thread=False
+    )
     try:
         application, version, _ = _identify(db)
         _check(path, application, version)
@@ -194,11 +195,14 @@ def _copy_failure(target: str, error: sqlite3.OperationalError) -> Exception:
 
 def _check(path: str, application: int, version: int) -> None:
     if application != APPLICATION_ID:
-        raise CorruptFile(f"{path} is not a raftmft state database (application id {application:#x}); move it to "
-                          "another directory")
+        raise CorruptFile(
+            f"{path} is not a raftmft state database (application id {application:#x}); move it to another directory"
+        )
     if version != FORMAT_VERSION:
-        raise CorruptFile(f"{path} has state format {version}, this program reads format {FORMAT_VERSION}; "
-                          "run the version that wrote it, or delete the file to rebuild it from the journal")
+        raise CorruptFile(
+            f"{path} has state format {version}, this program reads format {FORMAT_VERSION}; "
+            "run the version that wrote it, or delete the file to rebuild it from the journal"
+        )
 
 
 def _level(db: sqlite3.Connection) -> int:

@@ -95,8 +95,13 @@ class DigestComparison:
 
     def differing(self) -> set[str]:
         """Returns the members with a kept claim that contradicts one of this member's."""
-        return {member for claim in self.own() for what in ("outcomes", "rows")
-                if (difference := self._compare(claim, what, ())) is not None for member in difference.differing}
+        return {
+            member
+            for claim in self.own()
+            for what in ("outcomes", "rows")
+            if (difference := self._compare(claim, what, ())) is not None
+            for member in difference.differing
+        }
 
     def is_awaited(self, point: int) -> bool:
         """Returns whether another member has a claim at `point`, and this one has none."""

@@ -135,46 +135,81 @@ class Domains:
         handlers |= actions.handlers
         self.rule_runs = Runs(context, fs, rules, actions.deliveries, self.batches.store)
         self.resends = Resends(context, fs, rules, self.rule_runs, self.retention.trash_store, self.batches.store)
-        self.recalls = Recalls(context, fs, self.retention.trash_store, self.file_restore, identity.sessions,
-                               rules.events, self.batches.store, self.expectations)
+        self.recalls = Recalls(
+            context,
+            fs,
+            self.retention.trash_store,
+            self.file_restore,
+            identity.sessions,
+            rules.events,
+            self.batches.store,
+            self.expectations,
+        )
         handlers |= combine(self.rule_runs, self.resends, self.recalls)
         handlers |= rules.with_move_budget(handlers)
         handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
-        self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,
-                                            inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
+        self.inline_uploads = InlineUploads(
+            context,
+            fs,
+            handlers[Publish],
+            lambda: rules.registry.exist,
+            inspection.verdicts.scope.may_apply,
+            lambda: bool(rules.triggers.observer),
+        )
         handlers |= self.inline_uploads.handlers
         handlers |= {kind: rules.block_events.registering(handlers[kind]) for kind in (RegisterUpload, PublishStaged)}
-        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, inspection.verdicts,
-                                            self.retention.trash_store, handlers)
+        self.share_links = ShareLinksDomain(
+            context, fs, identity, self.mail, inspection.verdicts, self.retention.trash_store, handlers
+        )
         handlers |= self.share_links.handlers
         self.sendings = SendingsDomain(context, fs, inspection.verdicts, self.share_links, handlers)
         handlers |= self.sendings.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
-        self._pulls = PullsDomain(context, fs, self.resumable, inspection.verdicts, members.registry, identity.sessions,
-                                  self.connections, handlers)
+        self._pulls = PullsDomain(
+            context,
+            fs,
+            self.resumable,
+            inspection.verdicts,
+            members.registry,
+            identity.sessions,
+            self.connections,
+            handlers,
+        )
         self.pulls = self._pulls.store
         handlers |= self._pulls.handlers
         handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
-        handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
-                            Archives(state, fs.namespace, fs.opens.downloads, audit))
+        handlers |= combine(
+            Preconditions(state, fs.namespace, fs.uploads, handlers),
+            self.user_trash,
+            Archives(state, fs.namespace, fs.opens.downloads, audit),
+        )
         self.as2 = As2Domain(context, fs, identity, rules, inspection, handlers)
         handlers |= self.as2.handlers | self.outages.wrap_as2(self.as2.handlers)
-        self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens,
-                                      self.share_links.records)
+        self.access = AccessInventory(
+            context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens, self.share_links.records
+        )
         handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers
-        self.renaming = Renaming(context, fs.namespace, identity, rules, self.expectations, self._pulls.jobs,
-                                 self.retention.keepers)
+        self.renaming = Renaming(
+            context, fs.namespace, identity, rules, self.expectations, self._pulls.jobs, self.retention.keepers
+        )
         handlers |= self.renaming.handlers
 
         # A series bypasses the layers, so it must not admit a command on which one of them would act.
         self._series: dict[type[Command], Series] = {
             PutFile: NewFiles(context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)),
-            OpenRead: NewOpens(state, fs.opens), ImportEntry: ImportedFiles(state, fs, self.imports)}
+            OpenRead: NewOpens(state, fs.opens),
+            ImportEntry: ImportedFiles(state, fs, self.imports),
+        }
         self._open_series: Series | None = None
 
-        members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
-                                   self.pulls.lookup, identity.managers.lookup]
+        members.upgrade.lookups = [
+            rules.registry.lookup,
+            self.expectations.store.lookup,
+            self.connections.lookup,
+            self.pulls.lookup,
+            identity.managers.lookup,
+        ]
         self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
         self.search = FileSearch(state, fs.namespace, self.descriptions)
         self.reservations = fs.reservations
@@ -247,8 +282,12 @@ class Domains:
         if self.settings.level >= levels.PULL_JOBS:
             more.append(self._pulls.records.sweep())
         if self.settings.level >= levels.RELEASE_0_4:
-            more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep(),
-                     self.sessions.end_revoked()]
+            more += [
+                self.mail.outbox.sweep(),
+                self.mail.limits.sweep(),
+                self.password_tokens.sweep(),
+                self.sessions.end_revoked(),
+            ]
             more.append(self.imports.records.sweep())
         if self.settings.level >= levels.RELEASE_0_5:
             more.append(self.uploads.attempts.sweep())

@@ -48,8 +48,9 @@ class OutcomeCache:
         if member is None:
             return Rejection(Code.STALE_EPOCH, f"{clipped(name, 64)} is no member of this cluster")
         if identity.epoch != member.epoch or member.epoch == 0:
-            return Rejection(Code.STALE_EPOCH, f"the command is of epoch {identity.epoch}, the member's is "
-                                               f"{member.epoch}")
+            return Rejection(
+                Code.STALE_EPOCH, f"the command is of epoch {identity.epoch}, the member's is {member.epoch}"
+            )
         seq = identity.seq
         # A command cannot acknowledge its own outcome, so the mark is limited to its sequence number.
         mark = acked_below if acked_below <= seq else seq
@@ -89,8 +90,9 @@ class OutcomeCache:
         member = self._members.get(identity.member) or self._load(identity.member)
         if member is None or member.epoch != identity.epoch:
             return None
-        row = self._db.execute("SELECT outcome FROM outcomes WHERE member = ? AND seq = ?",
-                               (identity.member, identity.seq)).fetchone()
+        row = self._db.execute(
+            "SELECT outcome FROM outcomes WHERE member = ? AND seq = ?", (identity.member, identity.seq)
+        ).fetchone()
         return None if row is None else bytes(row[0])
 
     def forget(self, name: str) -> None:

@@ -48,8 +48,10 @@ def advance_slices(db: sqlite3.Connection, tables: Tables) -> None:
         for count, start in filter(None, [cursors.get(table), (HEAD_ROWS, ())]):
             if following := _descend(db, table, key, start, key, 1, skip=_rows(table, count)).fetchone():
                 padding = [None] * (MAX_KEY_COLUMNS - len(following))
-                db.execute("INSERT INTO digest_cursors VALUES (?,?,?,?,?,?)",
-                           (table, min(2 * count, MAX_SLICE_ROWS), *following, *padding))
+                db.execute(
+                    "INSERT INTO digest_cursors VALUES (?,?,?,?,?,?)",
+                    (table, min(2 * count, MAX_SLICE_ROWS), *following, *padding),
+                )
                 break
 
 
@@ -59,14 +61,18 @@ def _rows(table: str, count: int) -> int:
 
 def _cursors(db: sqlite3.Connection) -> dict[str, tuple[int, Sequence[Any]]]:
     """Returns the number of rows and the first key of each slice, by table."""
-    return {table: (count, [value for value in key if value is not None])
-            for table, count, *key in db.execute("SELECT * FROM digest_cursors")}
+    return {
+        table: (count, [value for value in key if value is not None])
+        for table, count, *key in db.execute("SELECT * FROM digest_cursors")
+    }
 
 
-def _descend(db: sqlite3.Connection, table: str, key: str, start: Sequence[Any], columns: str, count: int,
-             skip: int = 0) -> sqlite3.Cursor:
+def _descend(
+    db: sqlite3.Connection, table: str, key: str, start: Sequence[Any], columns: str, count: int, skip: int = 0
+) -> sqlite3.Cursor:
     """Selects rows in descending order, from the key `start`, or from the highest key if `start` is empty."""
     condition = f"({key}) <= ({','.join('?' * len(start))})" if start else "1"
     order = key.replace(",", " DESC,")
-    return db.execute(f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {order} DESC LIMIT ? OFFSET ?",
-                      (*start, count, skip))
+    return db.execute(
+        f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {order} DESC LIMIT ? OFFSET ?", (*start, count, skip)
+    )

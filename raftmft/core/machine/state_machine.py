@@ -70,8 +70,14 @@ class Entry:
 class Machine(Domains):
     """One member's copy of the replicated state. A single thread uses it, so reads happen between batches."""
 
-    def __init__(self, path: str, *, encode_outcome: Callable[[Outcome], bytes],
-                 decode_outcome: Callable[[bytes], Outcome], known: Features | None = None) -> None:
+    def __init__(
+        self,
+        path: str,
+        *,
+        encode_outcome: Callable[[Outcome], bytes],
+        decode_outcome: Callable[[bytes], Outcome],
+        known: Features | None = None,
+    ) -> None:
         """Opens the state at `path`, or creates an empty one. Raises CorruptFile or ProgramTooOld.
 
         `known` lists the supported feature levels, and defaults to those of this program.
@@ -181,8 +187,10 @@ class Machine(Domains):
         """
         if self._failed:
             self._db.close()
-            raise RaftmftError(f"an earlier update of the state database {self.path} failed; the next start must "
-                               "discard and rebuild it")
+            raise RaftmftError(
+                f"an earlier update of the state database {self.path} failed; the next start must "
+                "discard and rebuild it"
+            )
         database.close_synced(self._db, self.path)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -213,8 +221,9 @@ class Machine(Domains):
 
     def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
         if self._failed:
-            raise RaftmftError(f"an earlier update of the state database {self.path} failed; stop the node and "
-                               "start it again")
+            raise RaftmftError(
+                f"an earlier update of the state database {self.path} failed; stop the node and start it again"
+            )
         state, db = self._state, self._db
         try:
             if not state.cache.is_active:
@@ -222,8 +231,7 @@ class Machine(Domains):
             # A reader in another process can hold the write lock for a moment. SQLite waits for that lock only if the
             # transaction has not read anything yet.
             db.execute("BEGIN IMMEDIATE")
-            outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry)
-                        for entry in entries]
+            outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry) for entry in entries]
             self._end_series()
             self._outcomes.save()
             state.save()
@@ -234,9 +242,14 @@ class Machine(Domains):
             state.cache.deactivate()
             if isinstance(error, sqlite3.Error):
                 log_sql_error(error, self.path)
-                raise RaftmftError(describe(
-                    error, self.path, if_disk="check the disk and its free space, then restart the node",
-                    if_damaged="restart the node, which rebuilds it from the journal")) from error
+                raise RaftmftError(
+                    describe(
+                        error,
+                        self.path,
+                        if_disk="check the disk and its free space, then restart the node",
+                        if_damaged="restart the node, which rebuilds it from the journal",
+                    )
+                ) from error
             raise
         state.applied = state.index
         return outcomes
@@ -247,24 +260,26 @@ class Machine(Domains):
         if level > self.settings.level:
             # An older member cannot even decode this command, so it must not change the index, the time or anything
             # else.
-            return Outcome(entry.index, {}, Rejection(
-                Code.CONFLICT, levels.not_yet(level, self.settings.level)))
+            return Outcome(entry.index, {}, Rejection(Code.CONFLICT, levels.not_yet(level, self.settings.level)))
         if type(entry.envelope.command) is AuditPack:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         half = POINT_EVERY // 2
-        if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
-                and self.settings.level >= levels.RELEASE_0_4):
+        if (entry.index + half) // POINT_EVERY > (
+            state.index + half
+        ) // POINT_EVERY and self.settings.level >= levels.RELEASE_0_4:
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)
         state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
             state.now_ms = state.stamp_ms
-        is_set_back = (EARLIEST_MS <= state.stamp_ms < state.now_ms - MAX_LEAD_MS
-                       and self.settings.level >= levels.RELEASE_0_5)
+        is_set_back = (
+            EARLIEST_MS <= state.stamp_ms < state.now_ms - MAX_LEAD_MS and self.settings.level >= levels.RELEASE_0_5
+        )
         state.access_ms = state.stamp_ms if is_set_back else state.now_ms
         if state.access_ms >= state.next_sweep_ms or (
-                is_set_back and state.next_sweep_ms - state.access_ms > MAX_LEAD_MS):
+            is_set_back and state.next_sweep_ms - state.access_ms > MAX_LEAD_MS
+        ):
             self._end_series()
             self._sweep()
         envelope = entry.envelope
@@ -328,11 +343,17 @@ class Machine(Domains):
         except Exception as error:
             if _is_local_failure(error):
                 raise
-            log.critical("entry %d (%s) caused an internal error in the state machine and is rejected on every member; "
-                         "this is a bug, please report it", index, kind.__name__, exc_info=error,
-                         extra={"fields": {"index": index}})
-            outcome = Outcome(index, {}, Rejection(
-                Code.INTERNAL, f"internal error in entry {index}; see the nodes' logs"))
+            log.critical(
+                "entry %d (%s) caused an internal error in the state machine and is rejected on every member; "
+                "this is a bug, please report it",
+                index,
+                kind.__name__,
+                exc_info=error,
+                extra={"fields": {"index": index}},
+            )
+            outcome = Outcome(
+                index, {}, Rejection(Code.INTERNAL, f"internal error in entry {index}; see the nodes' logs")
+            )
             self._undo(mark)
             encoded = self._encode(outcome)
         else:
@@ -387,8 +408,13 @@ class Machine(Domains):
             if _is_local_failure(error):
                 raise
             if not isinstance(error, Refuse):
-                log.critical("%s at entry %d failed; this is a bug, please report it", what, index, exc_info=error,
-                             extra={"fields": {"index": index}})
+                log.critical(
+                    "%s at entry %d failed; this is a bug, please report it",
+                    what,
+                    index,
+                    exc_info=error,
+                    extra={"fields": {"index": index}},
+                )
             self._undo(mark)
             return None
         self._db.execute("RELEASE entry")
@@ -410,8 +436,11 @@ class Machine(Domains):
         stored = self._outcomes.peek(entry.envelope.id) if entry.envelope.id is not None else None
         if stored is not None:
             return self._decode(stored)
-        return Outcome(entry.index, {}, Rejection(
-            Code.STALE_COMMAND, f"entry {entry.index} was applied before; its outcome is not kept"))
+        return Outcome(
+            entry.index,
+            {},
+            Rejection(Code.STALE_COMMAND, f"entry {entry.index} was applied before; its outcome is not kept"),
+        )
 
     def _roll_back(self) -> None:
         try:

@@ -28,11 +28,19 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    BASELINE: Layout(_LEVEL_1, [
-        Table("clock", "one", 1, is_configuration=False, is_rehearsed=True),
-        Table("settings", "key", 2, is_configuration=True, is_rehearsed=True),
-        Table("outcomes", "member, seq", 9, is_configuration=False, is_rehearsed=False)]),
-    RELEASE_0_4: Layout(_LEVEL_13, [
-        Table("digest_cursors", "name", is_configuration=False, is_rehearsed=True),
-        Table("lookups", "kind, scope, prefix, name", is_configuration=False, is_rehearsed=True)]),
+    BASELINE: Layout(
+        _LEVEL_1,
+        [
+            Table("clock", "one", 1, is_configuration=False, is_rehearsed=True),
+            Table("settings", "key", 2, is_configuration=True, is_rehearsed=True),
+            Table("outcomes", "member, seq", 9, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    RELEASE_0_4: Layout(
+        _LEVEL_13,
+        [
+            Table("digest_cursors", "name", is_configuration=False, is_rehearsed=True),
+            Table("lookups", "kind, scope, prefix, name", is_configuration=False, is_rehearsed=True),
+        ],
+    ),
 }

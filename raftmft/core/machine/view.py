@@ -27,9 +27,32 @@ from raftmft.core.state import State
 from raftmft.core.wiring import Context
 
 CACHE_KIB = 2048
-_TABLES = frozenset({"clock", "dentries", "folders", "fresh", "grants", "held", "inodes", "memberships", "partials",
-                     "overwrites", "attempts", "reservations", "reserved_trees", "sendings", "sending_owners",
-                     "rules", "sessions", "symlinks", "tombstones", "uploads", "users", "ftp_uploads"})
+_TABLES = frozenset(
+    {
+        "clock",
+        "dentries",
+        "folders",
+        "fresh",
+        "grants",
+        "held",
+        "inodes",
+        "memberships",
+        "partials",
+        "overwrites",
+        "attempts",
+        "reservations",
+        "reserved_trees",
+        "sendings",
+        "sending_owners",
+        "rules",
+        "sessions",
+        "symlinks",
+        "tombstones",
+        "uploads",
+        "users",
+        "ftp_uploads",
+    }
+)
 _EVENT_COLUMNS = frozenset({"file", "file_version", "size", "turn", "due_ms"})
 _FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
 """Tables that have secrets in some rows. A temporary view of the same name hides each of them."""
@@ -60,8 +83,13 @@ class StateView:
         context = Context(state, self._settings, self.options, audit)
         self.fs = FsDomain(context, self._profiles)
         # The view knows neither the definitions of rules nor retention policies, so it declines where they may matter.
-        self.inline_uploads = InlineUploads(context, self.fs, self.fs.handlers[Publish], self._has_rules,
-                                            lambda _, resolved: bool(resolved.inode) or self._has_rules())
+        self.inline_uploads = InlineUploads(
+            context,
+            self.fs,
+            self.fs.handlers[Publish],
+            self._has_rules,
+            lambda _, resolved: bool(resolved.inode) or self._has_rules(),
+        )
         """Prepares only uploads to new names, and only while there are no rules."""
         self.pending = PendingFiles(state, self._settings, self.fs.namespace)
         self.tombstones = Tombstones(state, self.fs.namespace)

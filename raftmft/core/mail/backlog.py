@@ -21,7 +21,9 @@ class MailBacklog:
         """Returns the error of the newest failed message, or "" if there is none among the newest failed events."""
         row = self._state.db.execute(
             "SELECT error FROM (SELECT id, rule, error FROM events INDEXED BY events_by_state WHERE state = 'failed' "
-            "ORDER BY id DESC LIMIT ?) WHERE rule = ? ORDER BY id DESC LIMIT 1", (MAX_EVENTS_EXAMINED, MAIL)).fetchone()
+            "ORDER BY id DESC LIMIT ?) WHERE rule = ? ORDER BY id DESC LIMIT 1",
+            (MAX_EVENTS_EXAMINED, MAIL),
+        ).fetchone()
         return str(row[0]) if row else ""
 
     def delayed(self, attempts: int, before_ms: int) -> list[str]:
@@ -32,11 +34,12 @@ class MailBacklog:
         down = {one.name: one for one in store.troubled() if one.needs_attention}
         errors = []
         for error, is_late, template, cause, name in self._state.db.execute(
-                "SELECT error, attempts >= ? OR json_extract(facts, '$.time') < ?, "
-                f"json_extract(facts, '$.message.template'), progress, {'destination' if down else 0} "
-                "FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
-                "member IN (SELECT value FROM json_each(?)) AND rule = ? LIMIT ?",
-                (attempts, before_ms, json.dumps(self._events.owners()), MAIL, MAX_EVENTS_EXAMINED)):
+            "SELECT error, attempts >= ? OR json_extract(facts, '$.time') < ?, "
+            f"json_extract(facts, '$.message.template'), progress, {'destination' if down else 0} "
+            "FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
+            "member IN (SELECT value FROM json_each(?)) AND rule = ? LIMIT ?",
+            (attempts, before_ms, json.dumps(self._events.owners()), MAIL, MAX_EVENTS_EXAMINED),
+        ):
             if name in down:
                 errors.append(down[name].error)
             elif is_late and not concerns_only_user(template, cause):

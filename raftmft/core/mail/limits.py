@@ -47,8 +47,12 @@ class MailLimits:
     def of_address(self, purpose: str, address: str, most: int = 0) -> Limit:
         """Returns the limit on the messages of one purpose to an address. `most` can only lower the option's value."""
         allowed = self._options.get(MAIL_ADDRESS_KEY)
-        return Limit(f"{purpose} {mailbox_of(address)}", min(most or allowed, allowed), HOUR_MS,
-                     f"too many messages were sent to {address}")
+        return Limit(
+            f"{purpose} {mailbox_of(address)}",
+            min(most or allowed, allowed),
+            HOUR_MS,
+            f"too many messages were sent to {address}",
+        )
 
     def wait_ms(self, limit: Limit, now_ms: int = 0, count: int = 1) -> int:
         """Returns how long it takes until the limit allows `count` messages, or 0 if it does."""
@@ -70,15 +74,22 @@ class MailLimits:
     def reserve(self, limit: Limit, count: int = 1) -> int:
         """Counts messages even beyond the limit, and returns the time for which they must then be delayed."""
         wait_ms = self.wait_ms(limit, count=count)
-        self._state.db.execute("INSERT OR REPLACE INTO mail_limits VALUES (?,?)",
-                               (limit.key, max(self._full_ms(limit), self._state.access_ms) + count * limit.step_ms))
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO mail_limits VALUES (?,?)",
+            (limit.key, max(self._full_ms(limit), self._state.access_ms) + count * limit.step_ms),
+        )
         return wait_ms
 
     def sweep(self) -> bool:
         """Deletes the rows of full buckets. Returns True if there may be more."""
-        return EXPIRE_AT_ONCE == self._state.db.execute(
-            "DELETE FROM mail_limits WHERE key IN (SELECT key FROM mail_limits WHERE full_ms <= ? "
-            "ORDER BY full_ms, key LIMIT ?)", (self._state.access_ms, EXPIRE_AT_ONCE)).rowcount
+        return (
+            EXPIRE_AT_ONCE
+            == self._state.db.execute(
+                "DELETE FROM mail_limits WHERE key IN (SELECT key FROM mail_limits WHERE full_ms <= ? "
+                "ORDER BY full_ms, key LIMIT ?)",
+                (self._state.access_ms, EXPIRE_AT_ONCE),
+            ).rowcount
+        )
 
     def _full_ms(self, limit: Limit) -> int:
         row = self._state.db.execute("SELECT full_ms FROM mail_limits WHERE key = ?", (limit.key,)).fetchone()

@@ -88,8 +88,11 @@ class Outbox:
     def add(self, message: Message, member: str, delay_ms: int = 0) -> int:
         """Queues a message, which `member` should send. The caller checks the limits. Raises Refuse(LIMIT)."""
         self.check_space()
-        facts = {**self._registry.facts(user=message.user), "detail": f"{message.template} to {message.to}",
-                 _FACT: _stored(message)}
+        facts = {
+            **self._registry.facts(user=message.user),
+            "detail": f"{message.template} to {message.to}",
+            _FACT: _stored(message),
+        }
         return self._events.add_built_in(MAIL_RULE, facts, member, delay_ms)
 
     def waiting(self, number: int) -> Message | None:
@@ -139,7 +142,7 @@ class Outbox:
         if (state, event.progress) != (FAILED, UNEXPLAINED):
             return False
         refused = sorted({*refused, str(zlib.crc32(address.encode()))})
-        self._settings.put(_UNEXPLAINED_SETTING, " ".join(refused[:MAX_UNEXPLAINED + 1]))
+        self._settings.put(_UNEXPLAINED_SETTING, " ".join(refused[: MAX_UNEXPLAINED + 1]))
         return len(refused) <= MAX_UNEXPLAINED
 
 

@@ -44,8 +44,11 @@ class MailServerStore:
     def __init__(self, context: Context, events: Events) -> None:
         self._settings, self._audit, self._events = context.settings, context.audit, events
         self._state = context.state
-        self.handlers: Handlers = {MailServerSet: self._set, MailTokenLease: self._lease,
-                                   MailTokenRelease: self._release}
+        self.handlers: Handlers = {
+            MailServerSet: self._set,
+            MailTokenLease: self._lease,
+            MailTokenRelease: self._release,
+        }
 
     def _lease(self, command: MailTokenLease) -> dict[str, Any]:
         settings, now_ms = self._settings, self._state.stamp_ms

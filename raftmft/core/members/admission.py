@@ -43,24 +43,34 @@ class Admission:
         if count >= MAX_TOKENS:
             raise Refuse(Code.LIMIT, f"there are {MAX_TOKENS} tokens already; wait until some expire")
         expires_ms = self._state.access_ms + command.ttl_ms
-        self._state.db.execute("INSERT OR IGNORE INTO tokens VALUES (?,?,?,'','')",
-                               (command.token, command.mode, expires_ms))
+        self._state.db.execute(
+            "INSERT OR IGNORE INTO tokens VALUES (?,?,?,'','')", (command.token, command.mode, expires_ms)
+        )
         self._audit.admin(f"token create {command.token[:8]} for a {command.mode} member", actor=command.actor)
         return {"expires_ms": expires_ms}
 
     def is_unused(self, token: str) -> bool:
         """Returns whether the token with this hash exists, is unused and has not expired."""
-        return self._state.db.execute("SELECT 1 FROM tokens WHERE token = ? AND member = '' AND expires_ms > ?",
-                                      (token, self._state.access_ms)).fetchone() is not None
+        return (
+            self._state.db.execute(
+                "SELECT 1 FROM tokens WHERE token = ? AND member = '' AND expires_ms > ?",
+                (token, self._state.access_ms),
+            ).fetchone()
+            is not None
+        )
 
     def admit(self, command: MemberAdmit) -> dict[str, Any]:
         """Adds a new member as a learner, which does not store chunks yet."""
         state, spec = self._state, command.member
-        row = state.db.execute("SELECT mode, expires_ms, member, key FROM tokens WHERE token = ?",
-                               (command.token,)).fetchone()
+        row = state.db.execute(
+            "SELECT mode, expires_ms, member, key FROM tokens WHERE token = ?", (command.token,)
+        ).fetchone()
         if row is None:
-            raise Refuse(Code.PERMISSION, "the token is not known here: forged, long expired, or of another cluster; "
-                                          "make one with raftmft token create")
+            raise Refuse(
+                Code.PERMISSION,
+                "the token is not known here: forged, long expired, or of another cluster; "
+                "make one with raftmft token create",
+            )
         mode, expires_ms, member, key = row
         if member:
             admitted = self._members.get(member)
@@ -78,12 +88,14 @@ class Admission:
                 raise Refuse(Code.CONFLICT, f"{clipped(old.name, 64)} is called otherwise and cannot be replaced so")
             self._members.remove(MemberRemove(old.id))
         weight = spec.weight if old is None else old.weight
-        self._members.add(replace(spec, mode=mode, weight=weight), command.not_after_ms, command.version,
-                          command.supports)
+        self._members.add(
+            replace(spec, mode=mode, weight=weight), command.not_after_ms, command.version, command.supports
+        )
         if old is not None:
             self._members.inherit_zone(old, spec.id)
-        state.db.execute("UPDATE tokens SET member = ?, key = ? WHERE token = ?",
-                         (spec.id, clipped(command.key, 128), command.token))
+        state.db.execute(
+            "UPDATE tokens SET member = ?, key = ? WHERE token = ?", (spec.id, clipped(command.key, 128), command.token)
+        )
         self._audit.admin(f"member join {clipped(spec.name, 64)} ({spec.host}) as {mode}", member=spec.id)
         return {"member": spec.id, "mode": mode}
 

@@ -44,8 +44,11 @@ class Authorities:
 
     def __init__(self, state: State, settings: Settings, certificates: Certificates, audit: AuditWriter) -> None:
         self._state, self._settings, self._certificates, self._audit = state, settings, certificates, audit
-        self.handlers: Handlers = {AuthorityRotate: self.rotate, AuthorityAdopt: self.adopt,
-                                   AuthorityFinish: self.finish}
+        self.handlers: Handlers = {
+            AuthorityRotate: self.rotate,
+            AuthorityAdopt: self.adopt,
+            AuthorityFinish: self.finish,
+        }
 
     def rows(self) -> list[AuthorityRow]:
         """Returns the CAs, newest first, which is also the order of their keys in `settings.sealed_ca_key`."""
@@ -64,20 +67,31 @@ class Authorities:
     def rotate(self, command: AuthorityRotate) -> dict[str, Any]:
         """Makes a new CA the current one."""
         settings, rows = self._settings, self.rows() or [AuthorityRow(command.base)]
-        if not (all(0 < len(text) <= MAX_CERTIFICATE_CHARS for text in (command.base, command.certificate,
-                                                                         command.cross))
-                and command.sealed_keys and 0 < command.made_ms < MAX_TIME_MS and 0 <= command.until_ms < MAX_TIME_MS):
+        if not (
+            all(0 < len(text) <= MAX_CERTIFICATE_CHARS for text in (command.base, command.certificate, command.cross))
+            and command.sealed_keys
+            and 0 < command.made_ms < MAX_TIME_MS
+            and 0 <= command.until_ms < MAX_TIME_MS
+        ):
             raise Refuse(Code.INVALID, "a new CA needs its certificates, its sealed key and valid times")
         if settings.owes_rotation or command.key != settings.key:
-            raise Refuse(Code.CONFLICT, "the cluster key is being rotated, and a removed host could still decrypt the "
-                                        "new CA's key; try again in a moment")
+            raise Refuse(
+                Code.CONFLICT,
+                "the cluster key is being rotated, and a removed host could still decrypt the "
+                "new CA's key; try again in a moment",
+            )
         if command.base != rows[0].certificate:
             raise Refuse(Code.CONFLICT, "the CA has just been rotated; see raftmft ca status")
-        rows = [AuthorityRow(command.certificate, command.cross, command.made_ms),
-                *(replace(row, until_ms=min(row.until_ms, command.until_ms)) for row in rows)]
+        rows = [
+            AuthorityRow(command.certificate, command.cross, command.made_ms),
+            *(replace(row, until_ms=min(row.until_ms, command.until_ms)) for row in rows),
+        ]
         if any(row.is_trusted or row.until_ms > command.made_ms for row in rows[MAX_AUTHORITIES:]):
-            raise Refuse(Code.LIMIT, f"{MAX_AUTHORITIES} CAs are still in use; start or remove the members that are "
-                                     "down, and run raftmft ca finish")
+            raise Refuse(
+                Code.LIMIT,
+                f"{MAX_AUTHORITIES} CAs are still in use; start or remove the members that are "
+                "down, and run raftmft ca finish",
+            )
         self._store(rows[:MAX_AUTHORITIES])
         settings.put("sealed_ca_key", command.sealed_keys)
         settings.put(ADOPTED, "")

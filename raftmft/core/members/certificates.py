@@ -52,23 +52,31 @@ class Certificates:
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
         self.handlers: Handlers = {
-            KeyRotate: self.rotate, CertAdd: self.add_command, CertRetire: self.retire, CertRevoke: self.revoke}
+            KeyRotate: self.rotate,
+            CertAdd: self.add_command,
+            CertRetire: self.retire,
+            CertRevoke: self.revoke,
+        }
 
     def list(self) -> CertificateRows:
         """Returns all listed, retired and revoked certificates, oldest first."""
-        return [CertificateRow(*row) for row in self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM certificates ORDER BY added_ms, fingerprint")]
+        return [
+            CertificateRow(*row)
+            for row in self._state.db.execute(f"SELECT {_COLUMNS} FROM certificates ORDER BY added_ms, fingerprint")
+        ]
 
     def get(self, fingerprint: str) -> CertificateRow | None:
         """Returns the certificate with this fingerprint, or None."""
         row = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM certificates WHERE fingerprint = ?", (fingerprint,)).fetchone()
+            f"SELECT {_COLUMNS} FROM certificates WHERE fingerprint = ?", (fingerprint,)
+        ).fetchone()
         return None if row is None else CertificateRow(*row)
 
     def listed(self) -> dict[str, str]:
         """Maps the fingerprint of each listed certificate to its member's id."""
-        return dict(self._state.db.execute(
-            "SELECT fingerprint, member FROM certificates WHERE state = ?", (LISTED,)).fetchall())
+        return dict(
+            self._state.db.execute("SELECT fingerprint, member FROM certificates WHERE state = ?", (LISTED,)).fetchall()
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add_command(self, command: CertAdd) -> dict[str, Any]:
@@ -92,8 +100,9 @@ class Certificates:
             raise Refuse(Code.NOT_FOUND, "the member has no such certificate")
         if known.state != LISTED:
             return {}
-        (count,) = self._state.db.execute("SELECT count(*) FROM certificates WHERE member = ? AND state = ?",
-                                          (command.member, LISTED)).fetchone()
+        (count,) = self._state.db.execute(
+            "SELECT count(*) FROM certificates WHERE member = ? AND state = ?", (command.member, LISTED)
+        ).fetchone()
         if count < 2:
             raise Refuse(Code.INVALID, "the member's only certificate cannot be retired")
         self._mark(command.fingerprint, RETIRED)
@@ -104,11 +113,13 @@ class Certificates:
         """Revokes a certificate, so that no host can connect with it."""
         known = self.get(command.fingerprint)
         if known is None:
-            raise Refuse(Code.NOT_FOUND, f"there is no certificate {clipped(command.fingerprint, 64)}; "
-                                         "see raftmft cert list")
+            raise Refuse(
+                Code.NOT_FOUND, f"there is no certificate {clipped(command.fingerprint, 64)}; see raftmft cert list"
+            )
         if known.state == LISTED:
-            others = self._state.db.execute("SELECT 1 FROM certificates WHERE state = ? AND member <> ? LIMIT 1",
-                                            (LISTED, known.member)).fetchone()
+            others = self._state.db.execute(
+                "SELECT 1 FROM certificates WHERE state = ? AND member <> ? LIMIT 1", (LISTED, known.member)
+            ).fetchone()
             if others is None:
                 raise Refuse(Code.INVALID, "the last member's certificate cannot be revoked")
             self._settings.put("owes_rotation", self._state.index)
@@ -128,9 +139,13 @@ class Certificates:
             raise Refuse(Code.INVALID, "a rotation needs another key and the sealed secrets")
         if bool(command.sealed_vault) != bool(self._settings.sealed_vault):
             raise Refuse(Code.CONFLICT, "there are users' secrets since a moment ago; seal the vault, too")
-        for key, value in (("key", command.key), ("sealed_host_key", command.sealed_host_key),
-                           ("sealed_ca_key", command.sealed_ca_key), ("sealed_vault", command.sealed_vault),
-                           ("owes_rotation", 0)):
+        for key, value in (
+            ("key", command.key),
+            ("sealed_host_key", command.sealed_host_key),
+            ("sealed_ca_key", command.sealed_ca_key),
+            ("sealed_vault", command.sealed_vault),
+            ("owes_rotation", 0),
+        ):
             self._settings.put(key, value)
         self._audit.admin(f"cluster key {command.key}")
         return {}
@@ -145,7 +160,9 @@ class Certificates:
         kept = MAX_EARLIER if self._settings.level >= PULL_JOBS else 0
         self._state.db.execute(
             "DELETE FROM certificates WHERE member = ?1 AND fingerprint NOT IN (SELECT fingerprint FROM certificates "
-            "WHERE member = ?1 ORDER BY added_ms DESC, fingerprint LIMIT ?2)", (member, kept))
+            "WHERE member = ?1 ORDER BY added_ms DESC, fingerprint LIMIT ?2)",
+            (member, kept),
+        )
 
     def add(self, member: str, name: str, fingerprint: str, not_after_ms: int) -> None:
         """Lists a certificate. Raises Refuse if it was retired or revoked, or if the member has too many."""
@@ -156,16 +173,20 @@ class Certificates:
             raise Refuse(Code.PERMISSION, "this certificate was retired or revoked")
         (count,) = self._state.db.execute(
             "SELECT count(*) FROM certificates WHERE member = ? AND state = ? AND fingerprint <> ?",
-            (member, LISTED, fingerprint)).fetchone()
+            (member, LISTED, fingerprint),
+        ).fetchone()
         if count >= MAX_LISTED:
             raise Refuse(Code.LIMIT, f"a member has at most {MAX_LISTED} certificates at once; retire one first")
-        self._state.db.execute("INSERT OR REPLACE INTO certificates VALUES (?,?,?,?,?,?)",
-                               (fingerprint, member, name, not_after_ms, self._state.now_ms, LISTED))
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO certificates VALUES (?,?,?,?,?,?)",
+            (fingerprint, member, name, not_after_ms, self._state.now_ms, LISTED),
+        )
 
     def drop_all_of(self, member: str) -> None:
         """Permanently revokes all certificates of a removed member, and marks a key rotation as owed."""
-        self._state.db.execute("UPDATE certificates SET state = ? WHERE member = ? AND state = ?",
-                               (REVOKED, member, LISTED))
+        self._state.db.execute(
+            "UPDATE certificates SET state = ? WHERE member = ? AND state = ?", (REVOKED, member, LISTED)
+        )
         self._settings.put("owes_rotation", self._state.index)
         self._forget_oldest()
 
@@ -176,4 +197,6 @@ class Certificates:
     def _forget_oldest(self) -> None:
         self._state.db.execute(
             "DELETE FROM certificates WHERE fingerprint IN (SELECT fingerprint FROM certificates WHERE state <> ? "
-            "ORDER BY state = ? DESC, added_ms DESC, fingerprint LIMIT -1 OFFSET ?)", (LISTED, REVOKED, MAX_KEPT))
+            "ORDER BY state = ? DESC, added_ms DESC, fingerprint LIMIT -1 OFFSET ?)",
+            (LISTED, REVOKED, MAX_KEPT),
+        )

@@ -51,14 +51,16 @@ class LocalFailure(NamedTuple):
 
 def ranked(failures: Mapping[str, LocalFailure], members: Sequence[str]) -> list[str]:
     """Orders members by their chance of success. Those without a failure come first, and keep their order."""
+
     def rank(member: str) -> tuple[bool, int]:
         return (one.is_confirmed, one.failed_ms) if (one := failures.get(member)) else (False, -1)
 
     return sorted(members, key=rank)
 
 
-def successor(failures: Mapping[str, LocalFailure], member: str, members: Sequence[str], work: int,
-              failed_before_ms: float) -> str:
+def successor(
+    failures: Mapping[str, LocalFailure], member: str, members: Sequence[str], work: int, failed_before_ms: float
+) -> str:
     """Returns the member that tries the `work` that has failed on `member`, or "" if the failure is final.
 
     Work never returns to a member that has tried it, except from one whose failure is confirmed, and such a member
@@ -79,8 +81,11 @@ class LocalFailures:
     def __init__(self, context: Context, members: Members) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._members = members
-        self.handlers: Handlers = {LocalFailureReport: self._report, LocalFailureEnd: self._end,
-                                   LocalFailuresIgnore: self._ignore}
+        self.handlers: Handlers = {
+            LocalFailureReport: self._report,
+            LocalFailureEnd: self._end,
+            LocalFailuresIgnore: self._ignore,
+        }
 
     @property
     def exist(self) -> bool:
@@ -93,8 +98,9 @@ class LocalFailures:
 
     def of_member(self, member: str, state: str, limit: int, after: str = "") -> list[LocalFailure]:
         """Returns a member's failures in one state, ordered by service."""
-        return self._select("member = ? AND state = ? AND service > ? ORDER BY service LIMIT ?",
-                            member, state, after, limit)
+        return self._select(
+            "member = ? AND state = ? AND service > ? ORDER BY service LIMIT ?", member, state, after, limit
+        )
 
     def _select(self, where: str, *values: Any) -> list[LocalFailure]:
         rows = self._state.db.execute(f"SELECT * FROM local_failures WHERE {where}", values) if self.exist else ()
@@ -106,8 +112,15 @@ class LocalFailures:
         one = self.of_service(command.service).get(command.member)
         if not command.is_check:
             one = one or LocalFailure(command.service, command.member, "", "", FAILED, "", 0, now_ms, 0)
-            self._put(one._replace(kind=command.kind, detail=command.detail, error=error, failed_ms=now_ms,
-                                   work=max(one.work, command.work)))
+            self._put(
+                one._replace(
+                    kind=command.kind,
+                    detail=command.detail,
+                    error=error,
+                    failed_ms=now_ms,
+                    work=max(one.work, command.work),
+                )
+            )
         elif one is not None:
             self._put(one._replace(state=CONFIRMED if one.state == SUSPECTED else one.state, error=error))
         self._delete_of_former_member()
@@ -117,8 +130,10 @@ class LocalFailures:
         db = self._state.db
         db.execute("DELETE FROM local_failures WHERE service = ? AND member = ?", (command.service, command.member))
         if command.has_succeeded:
-            db.execute("UPDATE local_failures SET state = ? WHERE service = ? AND state = ?",
-                       (SUSPECTED, command.service, FAILED))
+            db.execute(
+                "UPDATE local_failures SET state = ? WHERE service = ? AND state = ?",
+                (SUSPECTED, command.service, FAILED),
+            )
         return {}
 
     def _ignore(self, command: LocalFailuresIgnore) -> dict[str, Any]:
@@ -130,8 +145,10 @@ class LocalFailures:
             self._put(one._replace(state=IGNORED if command.is_ignored else CONFIRMED))
         if changed:
             what = clipped(changed[0].service) if len(changed) == 1 else counted(len(changed), "service")
-            self._audit.admin(f"member failures of {member.name}: {'ignore' if command.is_ignored else 'report'} "
-                              f"{what}", actor=command.actor)
+            self._audit.admin(
+                f"member failures of {member.name}: {'ignore' if command.is_ignored else 'report'} {what}",
+                actor=command.actor,
+            )
         return {"failures": len(changed)}
 
     def _put(self, one: LocalFailure) -> None:
@@ -141,6 +158,9 @@ class LocalFailures:
         db, member = self._state.db, ""
         while member := db.execute("SELECT min(member) FROM local_failures WHERE member > ?", (member,)).fetchone()[0]:
             if self._members.get(member) is None:
-                db.execute("DELETE FROM local_failures WHERE member = ?1 AND service IN (SELECT service FROM "
-                           "local_failures WHERE member = ?1 ORDER BY state, service LIMIT ?2)", (member, MAX_CHANGED))
+                db.execute(
+                    "DELETE FROM local_failures WHERE member = ?1 AND service IN (SELECT service FROM "
+                    "local_failures WHERE member = ?1 ORDER BY state, service LIMIT ?2)",
+                    (member, MAX_CHANGED),
+                )
                 return

@@ -44,7 +44,7 @@ _CACHED_MEMBERS = 1024
 
 def owners(chunk_id: bytes, members: Members, replicas: int) -> tuple[str, ...]:
     """Returns the ids of the members that should store the chunk, best first, up to `replicas` of them."""
-    return ranking(chunk_id, members)[:max(0, replicas)]
+    return ranking(chunk_id, members)[: max(0, replicas)]
 
 
 def ownership(member: str, members: Members, replicas: int) -> Callable[[bytes], bool]:
@@ -70,6 +70,7 @@ def ownership(member: str, members: Members, replicas: int) -> Callable[[bytes],
                 if not places:
                     return False
         return True
+
     return owns
 
 

@@ -59,8 +59,11 @@ class ClusterRecovery:
         if command.how == "restore" or not command.sealed_vault:  # This row exists only from level 14.
             self._state.db.execute("DELETE FROM settings WHERE key = ?", (RSA_KEYS,))
         values: dict[str, str | bytes] = {
-            "cluster_id": command.cluster_id, "key": command.key,
-            "sealed_host_key": command.sealed_host_key, "sealed_ca_key": command.sealed_ca_key}
+            "cluster_id": command.cluster_id,
+            "key": command.key,
+            "sealed_host_key": command.sealed_host_key,
+            "sealed_ca_key": command.sealed_ca_key,
+        }
         for key, value in values.items():
             if value:
                 settings.put(key, value)
@@ -71,7 +74,9 @@ class ClusterRecovery:
         settings.put("owes_rotation", 0)
         settings.move_placement()
         names = ", ".join(clipped(row.name, 64) for row in gone) or "none"
-        self._audit.admin(f"cluster {command.how}: {clipped(spec.name, 64)} goes on alone, given up: {names}; cluster "
-                          f"id {before} is now {clipped(command.cluster_id, 64)}", member=spec.id)
+        self._audit.admin(
+            f"cluster {command.how}: {clipped(spec.name, 64)} goes on alone, given up: {names}; cluster "
+            f"id {before} is now {clipped(command.cluster_id, 64)}",
+            member=spec.id,
+        )
         return {"gone": [row.name for row in gone]}
-

@@ -72,13 +72,20 @@ MemberRows = list[MemberRow]
 class Members:
     """The member list, and the handlers that change it."""
 
-    def __init__(self, state: State, settings: Settings, sessions: Sessions, certificates: Certificates,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: Settings, sessions: Sessions, certificates: Certificates, audit: AuditWriter
+    ) -> None:
         self._state, self._settings, self._sessions, self._audit = state, settings, sessions, audit
         self._certificates = certificates
         self.handlers: Handlers = {
-            Bootstrap: self.bootstrap, MemberBoot: self.boot, ExpireMember: self.expire, MemberReady: self.ready,
-            MemberSet: self.set, MemberZone: self.set_zone, MemberRemove: self.remove}
+            Bootstrap: self.bootstrap,
+            MemberBoot: self.boot,
+            ExpireMember: self.expire,
+            MemberReady: self.ready,
+            MemberSet: self.set,
+            MemberZone: self.set_zone,
+            MemberRemove: self.remove,
+        }
 
     def list(self) -> MemberRows:
         """Returns all members, ordered by id."""
@@ -121,7 +128,8 @@ class Members:
         if not 1 <= len(command.nonce) <= MAX_NONCE_BYTES:
             raise Refuse(Code.INVALID, f"a boot nonce has 1 to {MAX_NONCE_BYTES} bytes")
         row = self._state.db.execute(
-            "SELECT epoch, nonce, nonce_epoch FROM members WHERE id = ?", (command.member,)).fetchone()
+            "SELECT epoch, nonce, nonce_epoch FROM members WHERE id = ?", (command.member,)
+        ).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, f"{clipped(command.member, 64)} is no member of this cluster")
         self._check_supports(command.supports)
@@ -130,9 +138,10 @@ class Members:
             is_unfinished = epoch == nonce_epoch and self._sessions.has_expired(command.member, epoch)
             return self._continue_boot(command.member, epoch) if is_unfinished else {"epoch": nonce_epoch}
         epoch += 1
-        self._state.db.execute("UPDATE members SET epoch=?, nonce=?, nonce_epoch=?, version=?, supports=? WHERE id=?",
-                               (epoch, command.nonce, epoch, clipped(command.version, 64), command.supports,
-                                command.member))
+        self._state.db.execute(
+            "UPDATE members SET epoch=?, nonce=?, nonce_epoch=?, version=?, supports=? WHERE id=?",
+            (epoch, command.nonce, epoch, clipped(command.version, 64), command.supports, command.member),
+        )
         if self._settings.level >= RELEASE_0_5:
             self._settings.put(TIMELINE, extended(self._settings.get(TIMELINE, b""), self._state.index, command.nonce))
         value = self._continue_boot(command.member, epoch)
@@ -159,7 +168,8 @@ class Members:
     def _is_expiring(self, member: str, epoch: int) -> bool:
         """Returns whether the leader has ended this epoch, sessions of it remain, and no boot has taken them over."""
         is_ended = self._state.db.execute(
-            "SELECT 1 FROM members WHERE id = ? AND epoch - 1 = ? AND nonce_epoch < epoch", (member, epoch)).fetchone()
+            "SELECT 1 FROM members WHERE id = ? AND epoch - 1 = ? AND nonce_epoch < epoch", (member, epoch)
+        ).fetchone()
         return bool(is_ended) and self._sessions.has_expired(member, epoch + 1)
 
     def ready(self, command: MemberReady) -> dict[str, Any]:
@@ -186,12 +196,15 @@ class Members:
         check_spec(changed)
         if member.stores and not changed.stores:
             self._check_others_store(member)
-        self._state.db.execute(f"UPDATE members SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
-                               (*columns.values(), member.id))
+        self._state.db.execute(
+            f"UPDATE members SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+            (*columns.values(), member.id),
+        )
         if (member.stores, member.weight) != (changed.stores, changed.weight):
             self._settings.move_placement()
-        words = ", ".join(f"{column}={clipped(str(value))}" for column, value in columns.items()
-                          if column != "home_mode")
+        words = ", ".join(
+            f"{column}={clipped(str(value))}" for column, value in columns.items() if column != "home_mode"
+        )
         self._audit.admin(f"member set {member.name}: {words}", actor=command.actor, member=member.id)
         return {}
 
@@ -231,8 +244,11 @@ class Members:
         if len(members) >= MAX_MEMBERS:
             raise Refuse(Code.LIMIT, f"a cluster has at most {MAX_MEMBERS} members")
         if any(member.name == spec.name for member in members):
-            raise Refuse(Code.EXISTS, f"a member named {clipped(spec.name, 64)} exists already; give another --name, "
-                                      "or remove the old one with raftmft member remove")
+            raise Refuse(
+                Code.EXISTS,
+                f"a member named {clipped(spec.name, 64)} exists already; give another --name, "
+                "or remove the old one with raftmft member remove",
+            )
         self._insert(spec, not_after_ms, joined=0)
         self._set_version(spec.id, version, supports)
 
@@ -243,7 +259,8 @@ class Members:
         check_spec(spec)
         self._state.db.execute(
             "UPDATE members SET host = ?, peer_port = ?, gossip_port = ?, sftp_port = ?, fingerprint = ? WHERE id = ?",
-            (spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint, member))
+            (spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint, member),
+        )
 
     def inherit_zone(self, old: MemberRow, heir: str) -> None:
         """Gives the member `heir` the zone of the member `old`, which it replaces."""
@@ -269,7 +286,8 @@ class Members:
         mode = present.mode if present.mode in ("active", "standby") else "active"
         self._state.db.execute(
             "UPDATE members SET epoch = ?, joined = 1, mode = ?, home_mode = ?, acked_below = 0 WHERE id = ?",
-            (present.epoch + 1, mode, mode, spec.id))
+            (present.epoch + 1, mode, mode, spec.id),
+        )
 
     # --- helpers -------------------------------------------------------------------------------------------------
     def _select(self) -> str:
@@ -284,8 +302,9 @@ class Members:
         return row
 
     def _set_version(self, member: str, version: str, supports: int) -> None:
-        self._state.db.execute("UPDATE members SET version = ?, supports = ? WHERE id = ?",
-                               (clipped(version, 64), supports, member))
+        self._state.db.execute(
+            "UPDATE members SET version = ?, supports = ? WHERE id = ?", (clipped(version, 64), supports, member)
+        )
 
     def _check_supports(self, supports: int) -> None:
         if supports < self._settings.level:
@@ -295,14 +314,25 @@ class Members:
         self._state.db.execute(
             f"INSERT INTO members ({_COLUMNS}, version, epoch, nonce, nonce_epoch, acked_below, joined, home_mode, "
             "supports, opens_recorded, reads_from) VALUES (?,?,?,?,?,?,?,?,?, '', 0, x'', 0, 0, ?, ?, 0, 0, 0)",
-            (spec.id, spec.name, spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint,
-             spec.mode, spec.weight, joined, spec.mode))
+            (
+                spec.id,
+                spec.name,
+                spec.host,
+                spec.peer_port,
+                spec.gossip_port,
+                spec.sftp_port,
+                spec.fingerprint,
+                spec.mode,
+                spec.weight,
+                joined,
+                spec.mode,
+            ),
+        )
         self._certificates.add(spec.id, spec.name, spec.fingerprint, not_after_ms)
 
     def _mode_columns(self, member: MemberRow, mode: str) -> dict[str, str]:
         if mode == UNDRAIN:
-            (home_mode,) = self._state.db.execute(
-                "SELECT home_mode FROM members WHERE id = ?", (member.id,)).fetchone()
+            (home_mode,) = self._state.db.execute("SELECT home_mode FROM members WHERE id = ?", (member.id,)).fetchone()
             return {"mode": home_mode} if member.mode in ("draining", "leaving") else {}
         if mode in ("draining", "leaving"):
             return {"mode": mode} if member.mode != mode else {}
@@ -327,8 +357,11 @@ class Members:
 def check_spec(spec: MemberSpec) -> None:
     """Raises Refuse(INVALID) if the member's id, name, host, mode, weight or ports are invalid."""
     if not 1 <= len(spec.id.encode("utf-8", "replace")) <= MAX_MEMBER_ID_BYTES or user_name_problem(spec.name):
-        raise Refuse(Code.INVALID, f"a member needs an id of at most {MAX_MEMBER_ID_BYTES} bytes and a name of 1 to "
-                                   "64 printable characters without slash or colon")
+        raise Refuse(
+            Code.INVALID,
+            f"a member needs an id of at most {MAX_MEMBER_ID_BYTES} bytes and a name of 1 to "
+            "64 printable characters without slash or colon",
+        )
     if not 1 <= len(spec.host) <= MAX_HOST_CHARS or clipped(spec.host) != spec.host or " " in spec.host:
         raise Refuse(Code.INVALID, "a member's host is an IP address or a host name")
     if spec.mode not in MODES or not 0 <= spec.weight <= MAX_WEIGHT:

@@ -25,8 +25,9 @@ NOT_LISTED = "this member was removed from its cluster, or its certificate revok
 class MemberRejoin:
     """Applies MemberReturn."""
 
-    def __init__(self, state: State, settings: Settings, members: Members, certificates: Certificates,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: Settings, members: Members, certificates: Certificates, audit: AuditWriter
+    ) -> None:
         self._state, self._settings, self._members = state, settings, members
         self._certificates, self._audit = certificates, audit
         self.handlers: Handlers = {MemberReturn: self.take_back}
@@ -53,10 +54,21 @@ class MemberRejoin:
         self._members.remove(MemberRemove(old.id))
         # No host loses its access, so the cluster key need not be rotated. Join tokens and key exports stay valid.
         self._settings.put("owes_rotation", owed)
-        self._members.add(replace(
-            MemberSpec(**kept), id=spec.id, host=spec.host, peer_port=spec.peer_port, gossip_port=spec.gossip_port,
-            sftp_port=spec.sftp_port, fingerprint=spec.fingerprint, mode=home_mode),
-            command.not_after_ms, command.version, command.supports)
+        self._members.add(
+            replace(
+                MemberSpec(**kept),
+                id=spec.id,
+                host=spec.host,
+                peer_port=spec.peer_port,
+                gossip_port=spec.gossip_port,
+                sftp_port=spec.sftp_port,
+                fingerprint=spec.fingerprint,
+                mode=home_mode,
+            ),
+            command.not_after_ms,
+            command.version,
+            command.supports,
+        )
         self._members.inherit_zone(old, spec.id)
         self._members.set(MemberSet(spec.id, mode=old.mode))
         self._audit.admin(f"member return {old.name}, damaged, in place of {old.id}", member=spec.id)

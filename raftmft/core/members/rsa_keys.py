@@ -41,8 +41,11 @@ class RsaKeys:
     def add(self, command: RsaKeyAdd) -> dict[str, Any]:
         """Stores a key unless its label has one, and keeps the MAX_KEYS that were added last."""
         if not (0 < len(command.label) <= MAX_LABEL_CHARS and 0 < len(command.sealed_key) <= MAX_SEALED_BYTES):
-            raise Refuse(Code.INVALID, f"an RSA key needs a label of 1 to {MAX_LABEL_CHARS} characters, and 1 to "
-                                       f"{MAX_SEALED_BYTES} sealed bytes")
+            raise Refuse(
+                Code.INVALID,
+                f"an RSA key needs a label of 1 to {MAX_LABEL_CHARS} characters, and 1 to "
+                f"{MAX_SEALED_BYTES} sealed bytes",
+            )
         keys = _stored(self._settings)
         if command.label not in keys:
             keys[command.label] = command.sealed_key.hex()

@@ -26,9 +26,7 @@ _LEVEL_2 = (
     "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL if the zone has never been set
 )
 
-_LEVEL_5 = (
-    "CREATE TABLE writers (id TEXT PRIMARY KEY, epoch INTEGER NOT NULL) WITHOUT ROWID",
-)
+_LEVEL_5 = ("CREATE TABLE writers (id TEXT PRIMARY KEY, epoch INTEGER NOT NULL) WITHOUT ROWID",)
 
 _LEVEL_9 = (
     # Earlier versions did not record key exports (key_exports.py). A new cluster has none of these rows yet.
@@ -49,14 +47,19 @@ _LEVEL_14 = (
 )
 
 LAYOUTS = {
-    BASELINE: Layout(_LEVEL_1, [
-        Table("members", "id", 6, is_configuration=True, is_rehearsed=True),
-        Table("certificates", "fingerprint", 7, is_configuration=False, is_rehearsed=True),
-        Table("tokens", "token", 8, is_configuration=False, is_rehearsed=True)]),
+    BASELINE: Layout(
+        _LEVEL_1,
+        [
+            Table("members", "id", 6, is_configuration=True, is_rehearsed=True),
+            Table("certificates", "fingerprint", 7, is_configuration=False, is_rehearsed=True),
+            Table("tokens", "token", 8, is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     ENCRYPTION: Layout(_LEVEL_2),
     AUTOMATION: Layout(_LEVEL_5, [Table("writers", "id", 16, is_configuration=False, is_rehearsed=True)]),
     FULL_BACKUPS: Layout(_LEVEL_9),
     RELEASE_0_4: Layout(_LEVEL_13),
-    RELEASE_0_5: Layout(_LEVEL_14, [
-        Table("local_failures", "service, member", is_configuration=False, is_rehearsed=True)]),
+    RELEASE_0_5: Layout(
+        _LEVEL_14, [Table("local_failures", "service, member", is_configuration=False, is_rehearsed=True)]
+    ),
 }

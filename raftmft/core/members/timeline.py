@@ -16,7 +16,7 @@ MAX_MARKS = 200
 
 def extended(timeline: bytes, index: int, nonce: bytes) -> bytes:
     """Returns the timeline with a new mark, and without the oldest one if it was full."""
-    return (timeline + MARK.pack(index, nonce))[-MAX_MARKS * MARK.size:]
+    return (timeline + MARK.pack(index, nonce))[-MAX_MARKS * MARK.size :]
 
 
 def differ(one: bytes, other: bytes, upto: int) -> bool:

@@ -23,8 +23,16 @@ from raftmft.errors import ProgramTooOld
 class FeatureUpgrade:
     """Applies FeatureRaise."""
 
-    def __init__(self, state: State, settings: Settings, members: Members, known: Features, options: Options,
-                 namespace: Namespace, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        members: Members,
+        known: Features,
+        options: Options,
+        namespace: Namespace,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._settings, self._members = state, settings, members
         self._known, self._options, self._namespace, self._audit = known, options, namespace, audit
         self.lookups: list[Lookup] = []

@@ -31,5 +31,15 @@ class MembersDomain:
         recovery = ClusterRecovery(state, settings, self.registry, audit)
         rejoin = MemberRejoin(state, settings, self.registry, self.certificates, audit)
         self.upgrade = FeatureUpgrade(state, settings, self.registry, known, options, fs.namespace, audit)
-        self.handlers = combine(self.certificates, self.registry, self.writers, self.admission, recovery, rejoin,
-                                self.upgrade, KeyExports(settings, audit), self.authorities, RsaKeys(settings, audit))
+        self.handlers = combine(
+            self.certificates,
+            self.registry,
+            self.writers,
+            self.admission,
+            recovery,
+            rejoin,
+            self.upgrade,
+            KeyExports(settings, audit),
+            self.authorities,
+            RsaKeys(settings, audit),
+        )

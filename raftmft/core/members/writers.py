@@ -24,8 +24,13 @@ class Writers:
 
     def has(self, member: str) -> bool:
         """Returns whether the member is a writer in its current boot epoch."""
-        return self._settings.level >= AUTOMATION and self._state.db.execute(
-            "SELECT 1 FROM writers JOIN members USING (id, epoch) WHERE id = ?", (member,)).fetchone() is not None
+        return (
+            self._settings.level >= AUTOMATION
+            and self._state.db.execute(
+                "SELECT 1 FROM writers JOIN members USING (id, epoch) WHERE id = ?", (member,)
+            ).fetchone()
+            is not None
+        )
 
     def add(self, command: MemberWrites) -> dict[str, Any]:
         """Registers the member as a writer, and drops the registrations of epochs that have ended."""

@@ -45,8 +45,13 @@ class FileAccounting:
 
     def __init__(self, context: Context, store: PullStore, records: FileRecords) -> None:
         self._state, self._audit, self._store, self._records = context.state, context.audit, store, records
-        self.handlers: Handlers = {PullObserve: self._observe, PullLose: self._lose, PullRecognize: self._recognize,
-                                   PullAcknowledge: self._acknowledge, PullSkip: self._skip}
+        self.handlers: Handlers = {
+            PullObserve: self._observe,
+            PullLose: self._lose,
+            PullRecognize: self._recognize,
+            PullAcknowledge: self._acknowledge,
+            PullSkip: self._skip,
+        }
 
     def _observe(self, command: PullObserve) -> Value:
         job, _ = self._store.current(command.run, command.attempt)
@@ -63,8 +68,12 @@ class FileAccounting:
             ((since_ms,),) = self._store.rows(f"SELECT min(time_ms) FROM {earlier}", job.id, file.path, key)
             self._store.rows(f"DELETE FROM {earlier}", job.id, file.path, key)
             self._records.put(job, file, command.state)
-            self._store.rows("UPDATE pull_files SET time_ms = min(time_ms, coalesce(?, time_ms)) "
-                             "WHERE job = ? AND key = ?", since_ms, job.id, key)
+            self._store.rows(
+                "UPDATE pull_files SET time_ms = min(time_ms, coalesce(?, time_ms)) WHERE job = ? AND key = ?",
+                since_ms,
+                job.id,
+                key,
+            )
         return {}
 
     def _lose(self, command: PullLose) -> Value:
@@ -76,11 +85,19 @@ class FileAccounting:
             detail = clipped(command.detail + (record.detail and f"; before that: {record.detail}"), MAX_LINE_CHARS)
             # Without a time, the next file of this name and size has the same key, and would replace the record.
             kept_as = key if record.mtime is not None else retired_key(key, self._state.index)
-            self._store.rows(f"UPDATE pull_files SET key = ?, state = '{LOST}', number = ?, detail = ?, time_ms = ?, "
-                             "marker = x'', retry_ms = 0, missing_ms = 0 WHERE job = ? AND key = ?",
-                             kept_as, self._state.index, detail, self._state.now_ms, job.id, key)
-            self._audit.admin(f"job run {job.name}: run {run.id} lost {_shown(record.path)}: {detail}",
-                              member=run.member)
+            self._store.rows(
+                f"UPDATE pull_files SET key = ?, state = '{LOST}', number = ?, detail = ?, time_ms = ?, "
+                "marker = x'', retry_ms = 0, missing_ms = 0 WHERE job = ? AND key = ?",
+                kept_as,
+                self._state.index,
+                detail,
+                self._state.now_ms,
+                job.id,
+                key,
+            )
+            self._audit.admin(
+                f"job run {job.name}: run {run.id} lost {_shown(record.path)}: {detail}", member=run.member
+            )
         return {}
 
     def _recognize(self, command: PullRecognize) -> Value:
@@ -93,40 +110,63 @@ class FileAccounting:
             if old is None or old.state not in (*READ, EXISTING) or (present and present.state in (*READ, EXISTING)):
                 continue
             self._store.rows(f"DELETE FROM {AT_PATH} AND (key = ? OR state = '{WAITING}')", job.id, file.path, key)
-            self._store.rows("UPDATE pull_files SET key = ?, path = ?, mtime = ?, marker = ?, detail = ?, "
-                             "retry_ms = 0, missing_ms = 0 WHERE job = ? AND key = ?", key, file.path, file.mtime,
-                             file.marker, UNCHANGED if old.state == TAKEN else old.detail, job.id, old_key)
+            self._store.rows(
+                "UPDATE pull_files SET key = ?, path = ?, mtime = ?, marker = ?, detail = ?, "
+                "retry_ms = 0, missing_ms = 0 WHERE job = ? AND key = ?",
+                key,
+                file.path,
+                file.mtime,
+                file.marker,
+                UNCHANGED if old.state == TAKEN else old.detail,
+                job.id,
+                old_key,
+            )
             if old.state == TAKEN:
-                self._audit.admin(f"job run {job.name}: run {run.id} did not take {_shown(file.path)}, because it has "
-                                  f"the content that was stored as {clipped(old.target, MAX_LINE_CHARS)}",
-                                  member=run.member)
+                self._audit.admin(
+                    f"job run {job.name}: run {run.id} did not take {_shown(file.path)}, because it has "
+                    f"the content that was stored as {clipped(old.target, MAX_LINE_CHARS)}",
+                    member=run.member,
+                )
         return {}
 
     def _acknowledge(self, command: PullAcknowledge) -> Value:
         job = self._store.require(command.job)
-        rows = self._store.rows(f"SELECT key, path FROM {LOST_FILES} AND number <= ? AND ? IN (path, x'') "
-                                "ORDER BY number, key LIMIT ?", job.id, command.through, command.path,
-                                ACKNOWLEDGE_AT_ONCE)
+        rows = self._store.rows(
+            f"SELECT key, path FROM {LOST_FILES} AND number <= ? AND ? IN (path, x'') ORDER BY number, key LIMIT ?",
+            job.id,
+            command.through,
+            command.path,
+            ACKNOWLEDGE_AT_ONCE,
+        )
         for key, _ in rows:
-            self._store.rows(f"UPDATE pull_files SET state = '{ACKNOWLEDGED}', missing_ms = ? WHERE job = ? AND "
-                             "key = ?", self._state.now_ms, job.id, key)
+            self._store.rows(
+                f"UPDATE pull_files SET state = '{ACKNOWLEDGED}', missing_ms = ? WHERE job = ? AND key = ?",
+                self._state.now_ms,
+                job.id,
+                key,
+            )
         if rows:
-            self._audit.admin(f"job acknowledge {job.name}: {_some([path for _, path in rows], 'lost file')}",
-                              actor=command.actor)
+            self._audit.admin(
+                f"job acknowledge {job.name}: {_some([path for _, path in rows], 'lost file')}", actor=command.actor
+            )
         return {"files": len(rows), "more": len(rows) == ACKNOWLEDGE_AT_ONCE}
 
     def _skip(self, command: PullSkip) -> Value:
         job = self._store.require(command.job)
         if job.version != command.version or self._store.unfinished(job.id) is not None:
-            raise Refuse(Code.CONFLICT, f"the job {job.name} is running, or was changed meanwhile; disable it, and run "
-                                        f"raftmft job skip-existing {job.name}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"the job {job.name} is running, or was changed meanwhile; disable it, and run "
+                f"raftmft job skip-existing {job.name}",
+            )
         self._records.check_space(job)
         files = [file for file in _files_of(command.files) if not self._is_settled(job, file)]
         for file in files:
             self._records.put(job, file, EXISTING, detail=SKIPPED_EXISTING)
         if files:
-            self._audit.admin(f"job skip-existing {job.name}: {_some([file.path for file in files], 'file')}",
-                              actor=command.actor)
+            self._audit.admin(
+                f"job skip-existing {job.name}: {_some([file.path for file in files], 'file')}", actor=command.actor
+            )
         return {"files": len(files)}
 
     def _is_settled(self, job: Job, file: RemoteFile) -> bool:

@@ -17,7 +17,18 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_NAME_BYTES
 
 TAKEN, HELD, REMOVED, REFUSED, SKIPPED, FAILED, WAITING, READY, EXISTING, LOST, ACKNOWLEDGED = STATES = (
-    "taken", "held", "removed", "refused", "skipped", "failed", "waiting", "ready", "existing", "lost", "acknowledged")
+    "taken",
+    "held",
+    "removed",
+    "refused",
+    "skipped",
+    "failed",
+    "waiting",
+    "ready",
+    "existing",
+    "lost",
+    "acknowledged",
+)
 """The states of a record:
 
 | State        | The file                                                         | It is fetched (again)       |
@@ -103,15 +114,18 @@ class RemoteFile(NamedTuple):
         The fields after `marker` are included only if `level` is at least 14.
         """
         more = [self.ctime_ns, self.rescued_key.hex()] if level >= RELEASE_0_5 else []
-        return json.dumps([self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex(), *more],
-                          ensure_ascii=False)
+        return json.dumps(
+            [self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex(), *more],
+            ensure_ascii=False,
+        )
 
     @classmethod
     def decode(cls, text: str) -> RemoteFile:
         """Reverses `encode`. Raises ValueError."""
         match json.loads(text):
             case [str(path), int(size), int() | None as mtime, str(etag), str(marker), *more] if (
-                    0 <= size <= MAX_FILE_SIZE and abs(mtime or 0) <= MAX_MTIME):
+                0 <= size <= MAX_FILE_SIZE and abs(mtime or 0) <= MAX_MTIME
+            ):
                 file = cls(path.encode("latin-1"), size, mtime, etag, bytes.fromhex(marker))
                 match more:
                     case []:

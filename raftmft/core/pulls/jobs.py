@@ -84,8 +84,11 @@ class JobSettings:
         """Reverses `encode`. Raises ValueError."""
         values, example = json.loads(text), asdict(cls(connection="", user=""))
         defaults = LEVEL_13_DEFAULTS | dict.fromkeys(LEVEL_14_LISTS, ())
-        if type(values) is not dict or _types(defaults | _frozen(values)) != _types(example) or any(
-                set(map(type, values[name])) != {str} for name in LEVEL_14_LISTS if name in values):
+        if (
+            type(values) is not dict
+            or _types(defaults | _frozen(values)) != _types(example)
+            or any(set(map(type, values[name])) != {str} for name in LEVEL_14_LISTS if name in values)
+        ):
             raise ValueError("the settings of the job are malformed")
         return cls.of(values)
 
@@ -119,8 +122,11 @@ class JobSettings:
         return ", ".join(f"{name}={value}" for name, value in self._stored().items() if value != "")
 
     def _stored(self) -> dict[str, Any]:
-        return {name: list(value) if name in LEVEL_14_LISTS else value for name, value in asdict(self).items()
-                if value != LEVEL_13_DEFAULTS.get(name, ())}
+        return {
+            name: list(value) if name in LEVEL_14_LISTS else value
+            for name, value in asdict(self).items()
+            if value != LEVEL_13_DEFAULTS.get(name, ())
+        }
 
     @property
     def level(self) -> int:
@@ -153,8 +159,11 @@ class JobSettings:
         except ValueError as error:
             raise InvalidSetting("exclude", str(error)) from None
         if len(self.former_archives) > MAX_FORMER_ARCHIVES:
-            raise InvalidSetting("former_archives", f"a job remembers at most {MAX_FORMER_ARCHIVES}; replace them with "
-                                                    "their parent directory, using raftmft job set --former-archive")
+            raise InvalidSetting(
+                "former_archives",
+                f"a job remembers at most {MAX_FORMER_ARCHIVES}; replace them with "
+                "their parent directory, using raftmft job set --former-archive",
+            )
         for archive in self.former_archives:
             _check_directory("former_archives", archive)
 
@@ -163,8 +172,9 @@ class JobSettings:
         if literal == self.marker:
             literal = literal.replace(STEM_PLACEHOLDER, "", 1)
         if self.marker and (not literal.strip(".") or re.search(r"[/\\\0{}*?]", literal)):
-            raise InvalidSetting("marker", "a marker is a name in the file's directory, like {{name}}.done, "
-                                           "{{stem}}.ok or READY")
+            raise InvalidSetting(
+                "marker", "a marker is a name in the file's directory, like {{name}}.done, {{stem}}.ok or READY"
+            )
 
     def _check_move(self, level: int) -> None:
         if self.after != MOVE:
@@ -177,8 +187,11 @@ class JobSettings:
         if source == archive or (self.recursive and below(archive, source) is not None):
             raise InvalidSetting("move_to", "moved files could be taken again; move them to another directory")
         if level < RELEASE_0_5 and self.recursive and source.startswith(b"/") != archive.startswith(b"/"):
-            raise InvalidSetting("move_to", "a recursive job must recognize the directory that it moves files to, so "
-                                            "begin either both remote directories with a slash or neither")
+            raise InvalidSetting(
+                "move_to",
+                "a recursive job must recognize the directory that it moves files to, so "
+                "begin either both remote directories with a slash or neither",
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,7 +260,7 @@ def below(directory: bytes, path: bytes) -> Path | None:
     prefix = directory.rstrip(b"/") + b"/" if directory else b""
     if not path.startswith(prefix) or path == prefix or (not directory and path.startswith(b"/")):
         return None
-    return tuple(path[len(prefix):].split(b"/"))
+    return tuple(path[len(prefix) :].split(b"/"))
 
 
 def rebased(path: bytes, old: bytes, new: bytes) -> bytes | None:
@@ -291,6 +304,9 @@ def _check_directory(field: str, text: str) -> None:
         raise InvalidSetting(field, "separate directories with '/', and write a backslash in a name twice") from None
     if b".." in _names(path):
         raise InvalidSetting(field, "a directory cannot contain '..'; give its path from the top instead")
-    if re.search(rb"[\0\r\n]", path) or len(path) > MAX_PATH_BYTES or any(
-            len(name) > MAX_NAME_BYTES for name in _names(path)):
+    if (
+        re.search(rb"[\0\r\n]", path)
+        or len(path) > MAX_PATH_BYTES
+        or any(len(name) > MAX_NAME_BYTES for name in _names(path))
+    ):
         raise InvalidSetting(field, f"a directory has names of at most {MAX_NAME_BYTES} bytes, without line breaks")

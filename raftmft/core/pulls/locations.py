@@ -35,6 +35,8 @@ def moved_text(job: Job, location: str) -> str:
     """Returns the error message for a job whose target leads to `location`, or "" if that is the recorded one."""
     if location == job.location:
         return ""
-    return (f"the target {job.settings.target} now leads to {location} instead of {job.location}; restore the grants "
-            f"of {job.settings.user}, or confirm the target with raftmft job set {job.name} --to "
-            f"{shlex.quote(job.settings.target)}")
+    return (
+        f"the target {job.settings.target} now leads to {location} instead of {job.location}; restore the grants "
+        f"of {job.settings.user}, or confirm the target with raftmft job set {job.name} --to "
+        f"{shlex.quote(job.settings.target)}"
+    )

@@ -57,24 +57,51 @@ class FileRecords:
         self._state, self._settings, self._store, self._resumable = state, settings, store, resumable
         self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark, PullMarkShared: self._mark_shared}
 
-    def put(self, job: Job, file: RemoteFile, state: str, *, detail: str = "", target: str = "",
-            digest: str = "", size: int | None = None) -> None:
+    def put(
+        self,
+        job: Job,
+        file: RemoteFile,
+        state: str,
+        *,
+        detail: str = "",
+        target: str = "",
+        digest: str = "",
+        size: int | None = None,
+    ) -> None:
         """Creates or replaces the job's record of a file. `size` is the length of its content, if that was read."""
         size = file.size if size is None else size
         key = file.key(job.settings.connection)
         self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
         # The time of an outstanding file determines pauses and limits. Others are compared with that of a restore.
         time_ms = self._settings.schedule_ms if state in OUTSTANDING else self._after_restore_ms(job)
-        record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
-                            clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0, file.ctime_ns)
+        record = FileRecord(
+            job.id,
+            key,
+            self._state.index,
+            file.path,
+            size,
+            file.mtime,
+            file.marker,
+            state,
+            clipped(detail, MAX_LINE_CHARS),
+            target,
+            digest,
+            time_ms,
+            0,
+            0,
+            file.ctime_ns,
+        )
         row = record if self._settings.level >= RELEASE_0_5 else record[:-1]
         self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(row))})", *row)
 
     def check_space(self, job: Job) -> None:
         """Raises Refuse(LIMIT) if the job cannot record another file."""
         if job.records >= MAX_RECORDS:
-            raise Refuse(Code.LIMIT, f"the job remembers {MAX_RECORDS} files, which is the limit; let it delete or "
-                                     "move the files that it has taken, or divide them among several jobs")
+            raise Refuse(
+                Code.LIMIT,
+                f"the job remembers {MAX_RECORDS} files, which is the limit; let it delete or "
+                "move the files that it has taken, or divide them among several jobs",
+            )
 
     def released(self, pending: int) -> None:
         """Records that a pending file is being published."""
@@ -85,16 +112,29 @@ class FileRecords:
 
     def refused(self, pending: int, reason: str) -> None:
         """Records why a pending file is being deleted. A trigger then changes the state of its record (tables.py)."""
-        self._store.rows(f"UPDATE pull_files SET detail = ? WHERE number = ? AND state = '{HELD}'",
-                         clipped(reason, MAX_LINE_CHARS), pending)
+        self._store.rows(
+            f"UPDATE pull_files SET detail = ? WHERE number = ? AND state = '{HELD}'",
+            clipped(reason, MAX_LINE_CHARS),
+            pending,
+        )
         # No run has counted a rescued file, and an administrator who drops it need not acknowledge its loss too.
-        self._store.rows(f"UPDATE pull_files SET state = '{REFUSED}', missing_ms = ? WHERE state = '{HELD}' AND number "
-                         "= (SELECT id FROM held WHERE id = ? AND parent = ?)", self._state.now_ms, pending, NOWHERE)
+        self._store.rows(
+            f"UPDATE pull_files SET state = '{REFUSED}', missing_ms = ? WHERE state = '{HELD}' AND number "
+            "= (SELECT id FROM held WHERE id = ? AND parent = ?)",
+            self._state.now_ms,
+            pending,
+            NOWHERE,
+        )
 
     def count_taken(self, job: int, size: int) -> None:
         """Adds a published file to the totals of a job."""
-        self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
-                         "taken_ms = ? WHERE id = ?", size, self._settings.schedule_ms, job)
+        self._store.rows(
+            "UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
+            "taken_ms = ? WHERE id = ?",
+            size,
+            self._settings.schedule_ms,
+            job,
+        )
 
     def abandon(self, job: Job, keys: list[bytes], why: str) -> None:
         """Deletes the job's partial uploads of these files."""
@@ -105,8 +145,11 @@ class FileRecords:
         """Deletes some records of removed jobs. Returns True if there may be more."""
         if not (job := self._store.removed_job()):
             return False
-        deleted = self._state.db.execute("DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files "
-                                         "WHERE job = ?1 ORDER BY key LIMIT ?2)", (job, DELETE_AT_ONCE)).rowcount
+        deleted = self._state.db.execute(
+            "DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files "
+            "WHERE job = ?1 ORDER BY key LIMIT ?2)",
+            (job, DELETE_AT_ONCE),
+        ).rowcount
         if deleted < DELETE_AT_ONCE:
             self._store.lookup.put(str(job))
         return True
@@ -123,8 +166,9 @@ class FileRecords:
         if command.state == HELD and file.rescued_key:
             if (rescued := self._store.rescued(job).get(file.rescued_key)) is None:
                 return {}
-            self._store.rows("UPDATE held SET error = ? WHERE id = ?", clipped(command.detail, MAX_LINE_CHARS),
-                             rescued.number)
+            self._store.rows(
+                "UPDATE held SET error = ? WHERE id = ?", clipped(command.detail, MAX_LINE_CHARS), rescued.number
+            )
         elif command.state not in (TAKEN, SKIPPED, FAILED):
             raise Refuse(Code.INVALID, "a file cannot be given this state")
         key = file.key(job.settings.connection)
@@ -137,8 +181,13 @@ class FileRecords:
         # Pausing for as long as the problem has lasted doubles the interval between the tries.
         lasted_ms = now_ms - record.time_ms if record is not None and record.state == command.state else 0
         pause_ms = max(0, min(lasted_ms, command.max_pause_ms, MAX_PAUSE_MS))
-        self._store.rows("UPDATE pull_files SET detail = ?, retry_ms = ? WHERE job = ? AND key = ?",
-                         clipped(command.detail, MAX_LINE_CHARS), now_ms + pause_ms, job.id, key)
+        self._store.rows(
+            "UPDATE pull_files SET detail = ?, retry_ms = ? WHERE job = ? AND key = ?",
+            clipped(command.detail, MAX_LINE_CHARS),
+            now_ms + pause_ms,
+            job.id,
+            key,
+        )
         if file.ctime_ns and self._settings.level >= RELEASE_0_5:
             self._store.rows("UPDATE pull_files SET ctime_ns = ? WHERE job = ? AND key = ?", file.ctime_ns, job.id, key)
         return {}
@@ -152,23 +201,38 @@ class FileRecords:
             case Mark.REMOVED:
                 self._removed(job, run, keys, self._store.using(job.settings.connection))
             case Mark.MARKER_REMOVED:
-                self._each("UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
-                           "WHERE job = ? AND marker = ? AND marker != x''", job, keys)
+                self._each(
+                    "UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
+                    "WHERE job = ? AND marker = ? AND marker != x''",
+                    job,
+                    keys,
+                )
             case Mark.DIFFERENT if self._settings.level >= RELEASE_0_4:  # comparing it may have used it up
-                self._each(f"UPDATE pull_files SET state = '{READY}', number = {self._state.index}, marker = x'', "
-                           f"detail = '', target = '', digest = '', time_ms = {self._settings.schedule_ms}, "
-                           f"retry_ms = 0 WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
+                self._each(
+                    f"UPDATE pull_files SET state = '{READY}', number = {self._state.index}, marker = x'', "
+                    f"detail = '', target = '', digest = '', time_ms = {self._settings.schedule_ms}, "
+                    f"retry_ms = 0 WHERE job = ? AND key = ? AND state = '{TAKEN}'",
+                    job,
+                    keys,
+                )
             case Mark.DIFFERENT:
                 self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
             case Mark.MISSING:
-                self._each(f"UPDATE pull_files SET missing_ms = {now_ms} WHERE job = ? AND key = ? AND missing_ms = 0",
-                           job, keys)
+                self._each(
+                    f"UPDATE pull_files SET missing_ms = {now_ms} WHERE job = ? AND key = ? AND missing_ms = 0",
+                    job,
+                    keys,
+                )
                 self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{FAILED}'", job, keys)
             case Mark.SEEN:
                 self._each("UPDATE pull_files SET missing_ms = 0 WHERE job = ? AND key = ?", job, keys)
             case Mark.EXPIRED:
-                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state NOT IN {(HELD, LOST)} AND "
-                           f"missing_ms BETWEEN 1 AND {now_ms - FORGET_AFTER_MS}", job, keys)
+                self._each(
+                    f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state NOT IN {(HELD, LOST)} AND "
+                    f"missing_ms BETWEEN 1 AND {now_ms - FORGET_AFTER_MS}",
+                    job,
+                    keys,
+                )
             case Mark.ABANDONED:
                 self.abandon(job, list(keys), "the remote file was changed or removed")
             case Mark.DROPPED if self._settings.level >= RELEASE_0_4:
@@ -188,18 +252,29 @@ class FileRecords:
     def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...], jobs: list[Job]) -> None:
         """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
         for key in filter(self._store.rescued(job).__contains__, keys):
-            self._store.rows("UPDATE pull_files SET key = ? WHERE job = ? AND key = ?",
-                             retired_key(key, self._state.index), job.id, key)
+            self._store.rows(
+                "UPDATE pull_files SET key = ? WHERE job = ? AND key = ?",
+                retired_key(key, self._state.index),
+                job.id,
+                key,
+            )
         for sharing in jobs:
-            count = self._each(f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
-                               f"WHERE job = ?1 AND key = ?2 AND state = '{TAKEN}' AND digest = (SELECT digest FROM "
-                               f"pull_files WHERE job = {job.id} AND key = ?2)", sharing, keys)
+            count = self._each(
+                f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
+                f"WHERE job = ?1 AND key = ?2 AND state = '{TAKEN}' AND digest = (SELECT digest FROM "
+                f"pull_files WHERE job = {job.id} AND key = ?2)",
+                sharing,
+                keys,
+            )
             if sharing.id == run.job:
                 self._store.rows("UPDATE pull_runs SET removed = removed + ? WHERE id = ?", count, run.id)
             if count and sharing.records > MAX_REMOVED_RECORDS:
                 self._store.rows(
                     f"DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files WHERE job = ?1 AND "
-                    f"state = '{REMOVED}' ORDER BY number DESC LIMIT -1 OFFSET ?2)", sharing.id, MAX_REMOVED_RECORDS)
+                    f"state = '{REMOVED}' ORDER BY number DESC LIMIT -1 OFFSET ?2)",
+                    sharing.id,
+                    MAX_REMOVED_RECORDS,
+                )
 
     def _each(self, statement: str, job: Job, keys: tuple[bytes, ...]) -> int:
         return self._state.db.executemany(statement, [(job.id, key) for key in keys]).rowcount

@@ -57,17 +57,32 @@ Value = dict[str, Any]
 class PullJobs:
     """The handlers."""
 
-    def __init__(self, context: Context, store: PullStore, records: FileRecords, members: Members, sessions: Sessions,
-                 connections: Connections, profiles: Profiles) -> None:
+    def __init__(
+        self,
+        context: Context,
+        store: PullStore,
+        records: FileRecords,
+        members: Members,
+        sessions: Sessions,
+        connections: Connections,
+        profiles: Profiles,
+    ) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._store, self._records, self._members, self._sessions = store, records, members, sessions
         self._connections, self._profiles = connections, profiles
         connections.jobs_using = lambda connection: [job.name for job in store.using(connection)]
         connections.on_redirect = self._redirected
         self.handlers: Handlers = {
-            PullJobSet: self._set, PullJobRemove: self._remove, PullForget: self._forget, PullBegin: self._begin,
-            PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login,
-            PullRewind: self._rewind}
+            PullJobSet: self._set,
+            PullJobRemove: self._remove,
+            PullForget: self._forget,
+            PullBegin: self._begin,
+            PullAssign: self._assign,
+            PullEnd: self._end,
+            PullCancel: self._cancel,
+            PullLogin: self._login,
+            PullRewind: self._rewind,
+        }
 
     # --- jobs ------------------------------------------------------------------------------------
     def _redirected(self, before: Connection) -> None:
@@ -81,34 +96,52 @@ class PullJobs:
     def _remember(self, job: Job, connection: Connection) -> None:
         """Keeps where a connection has led, because the relative paths in the job's records begin there."""
         if self._settings.level >= RELEASE_0_5 and job.records:
-            latest = [connection.name, {field: value for field, value in connection.spec.items()
-                                        if field in ("url", "implicit_tls") or field.startswith("s3_")}]
+            latest = [
+                connection.name,
+                {
+                    field: value
+                    for field, value in connection.spec.items()
+                    if field in ("url", "implicit_tls") or field.startswith("s3_")
+                },
+            ]
             former = [latest, *(one for one in self._store.former_connections(job.id) if one != latest)]
             self._update(job, former_connections=json.dumps(former[:MAX_FORMER_CONNECTIONS], sort_keys=True))
 
     def _set(self, command: PullJobSet) -> Value:
         settings = self._checked(command.settings)
         details = settings.describe() + (command.location and f", location={command.location}")
-        self._audit.admin(f"job {'set' if command.base else 'add'} {command.name}: "
-                          f"{clipped(details, MAX_SETTINGS_CHARS)}", actor=command.actor)
+        self._audit.admin(
+            f"job {'set' if command.base else 'add'} {command.name}: {clipped(details, MAX_SETTINGS_CHARS)}",
+            actor=command.actor,
+        )
         if command.base:
             return self._change(self._store.require(command.name), settings, command)
         self._check_new(command.name)
         number = self._settings.get(LAST_JOB, 0) + 1
         self._index(number, settings)
         self._settings.put(LAST_JOB, number)
-        self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
-                         "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)", number, command.name, self._state.index,
-                         settings.encode(), self._uid_of(settings.user), self._settings.schedule_ms,
-                         command.location or self._location_of(settings))
+        self._store.rows(
+            "INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
+            "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)",
+            number,
+            command.name,
+            self._state.index,
+            settings.encode(),
+            self._uid_of(settings.user),
+            self._settings.schedule_ms,
+            command.location or self._location_of(settings),
+        )
         return {}
 
     def _index(self, job: int, settings: JobSettings) -> None:
         keys = [connection_key(settings.connection)]
         self._store.lookup.put(str(job), keys)
         if self._store.lookup.is_crowded(keys, MAX_JOBS_PER_CONNECTION):
-            raise Refuse(Code.LIMIT, f"a connection can have at most {MAX_JOBS_PER_CONNECTION} jobs; add another "
-                                     "connection to the same server")
+            raise Refuse(
+                Code.LIMIT,
+                f"a connection can have at most {MAX_JOBS_PER_CONNECTION} jobs; add another "
+                "connection to the same server",
+            )
 
     def _checked(self, text: str) -> JobSettings:
         try:
@@ -187,16 +220,21 @@ class PullJobs:
 
     def _forget(self, command: PullForget) -> Value:
         job, path = self._store.require(command.job), clipped(text_of(command.path), MAX_LINE_CHARS)
-        count = self._state.db.execute(f"DELETE FROM {AT_PATH} AND state NOT IN {(HELD, LOST)}",
-                                       (job.id, command.path)).rowcount
+        count = self._state.db.execute(
+            f"DELETE FROM {AT_PATH} AND state NOT IN {(HELD, LOST)}", (job.id, command.path)
+        ).rowcount
         if not count and (kept := self._store.files_at(job.id, command.path)):
             if kept[0].state == LOST:
-                raise Refuse(Code.CONFLICT, f"{path} is lost, and is taken if the partner provides it again; see "
-                                            f"raftmft job acknowledge {job.name}")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"{path} is lost, and is taken if the partner provides it again; see "
+                    f"raftmft job acknowledge {job.name}",
+                )
             raise Refuse(Code.CONFLICT, f"{path} awaits its inspection; see raftmft inspection list")
         if not count:
-            raise Refuse(Code.NOT_FOUND, f"the job {job.name} has no record of {path}; see raftmft job files "
-                                         f"{job.name}")
+            raise Refuse(
+                Code.NOT_FOUND, f"the job {job.name} has no record of {path}; see raftmft job files {job.name}"
+            )
         self._audit.admin(f"job forget {job.name}: {path}", actor=command.actor)
         self._restart(job, "a file was forgotten")  # the run may be about to delete the file on the server
         return {"files": count}
@@ -204,20 +242,29 @@ class PullJobs:
     def _rewind(self, command: PullRewind) -> Value:
         job, now_ms = self._store.require(command.job), self._state.stamp_ms
         due_ms = min(job.due_ms, command.due_ms)
-        self._update(job, due_ms=due_ms, retry_ms=min(job.retry_ms, max(now_ms, due_ms) + RETRY_PAUSES_MS[0]),
-                     added_ms=min(job.added_ms, now_ms), succeeded_ms=min(job.succeeded_ms, now_ms),
-                     taken_ms=min(job.taken_ms, now_ms))
+        self._update(
+            job,
+            due_ms=due_ms,
+            retry_ms=min(job.retry_ms, max(now_ms, due_ms) + RETRY_PAUSES_MS[0]),
+            added_ms=min(job.added_ms, now_ms),
+            succeeded_ms=min(job.succeeded_ms, now_ms),
+            taken_ms=min(job.taken_ms, now_ms),
+        )
         return {}
 
     def _update(self, job: Job, **columns: object) -> None:
-        self._store.rows(f"UPDATE pull_jobs SET {', '.join(f'{name} = ?' for name in columns)} WHERE id = ?",
-                         *columns.values(), job.id)
+        self._store.rows(
+            f"UPDATE pull_jobs SET {', '.join(f'{name} = ?' for name in columns)} WHERE id = ?",
+            *columns.values(),
+            job.id,
+        )
 
     # --- runs ------------------------------------------------------------------------------------
     def restored(self) -> None:
         """Cancels the runs that a restored state contains, and notes that its records are older than the restore."""
-        for name, in self._store.rows("SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs WHERE "
-                                      "ended_ms = 0) ORDER BY name"):
+        for (name,) in self._store.rows(
+            "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs WHERE ended_ms = 0) ORDER BY name"
+        ):
             self._cancel_run(self._store.require(name), "the cluster was restored")
         # While the state's time stands still, records are 1 ms later than the previous restore (records.py).
         restored = "max(?, restored_ms + 1)" if self._settings.level >= RELEASE_0_5 else "?"
@@ -226,8 +273,9 @@ class PullJobs:
     def _begin(self, command: PullBegin) -> Value:
         state, job = self._state, self._store.require(command.job)
         if self._settings.is_paused:
-            raise Refuse(Code.CONFLICT, "a restored cluster runs no jobs while it is paused; see raftmft resume "
-                                        "--dry-run")
+            raise Refuse(
+                Code.CONFLICT, "a restored cluster runs no jobs while it is paused; see raftmft resume --dry-run"
+            )
         if (running := self._store.unfinished(job.id)) is not None:
             raise Refuse(Code.CONFLICT, f"the job {job.name} is already running, as run {running.id}")
         if not command.due_ms:
@@ -235,12 +283,21 @@ class PullJobs:
         elif command.due_ms <= job.due_ms or not job.settings.enabled:
             raise Refuse(Code.CONFLICT, "the scheduled run has already begun, or the job is disabled")
         else:
-            self._update(job, due_ms=command.due_ms, retry_ms=0,
-                         retries=job.retries + 1 if command.due_ms == job.retry_ms else 0)
-        self._store.rows("INSERT INTO pull_runs (id, job, actor, is_manual, member, epoch, attempt, state, began_ms) "
-                         "VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?)", state.index, job.id, clipped(command.actor),
-                         not command.due_ms, command.member, self._members.epoch(command.member), RUNNING,
-                         self._settings.schedule_ms)
+            self._update(
+                job, due_ms=command.due_ms, retry_ms=0, retries=job.retries + 1 if command.due_ms == job.retry_ms else 0
+            )
+        self._store.rows(
+            "INSERT INTO pull_runs (id, job, actor, is_manual, member, epoch, attempt, state, began_ms) "
+            "VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?)",
+            state.index,
+            job.id,
+            clipped(command.actor),
+            not command.due_ms,
+            command.member,
+            self._members.epoch(command.member),
+            RUNNING,
+            self._settings.schedule_ms,
+        )
         return {"run": state.index}
 
     def _login(self, command: PullLogin) -> Value:
@@ -250,9 +307,15 @@ class PullJobs:
         if problem := self._store.user_problem(job, self._state.access_ms) or location_problem(job, self._profiles):
             raise Refuse(Code.PERMISSION, problem)
         self._sessions.end_by_source(job.session_source, "the run has reconnected")
-        self._sessions.begin_pull(job.uid, job.settings.user, run.member, run.epoch, command.address,
-                                  source=job.session_source,
-                                  client=f"job {job.name}, connection {job.settings.connection}")
+        self._sessions.begin_pull(
+            job.uid,
+            job.settings.user,
+            run.member,
+            run.epoch,
+            command.address,
+            source=job.session_source,
+            client=f"job {job.name}, connection {job.settings.connection}",
+        )
         return {"session": self._state.index, "uid": job.uid}
 
     def _assign(self, command: PullAssign) -> Value:
@@ -260,8 +323,12 @@ class PullJobs:
         if run.attempt >= MAX_ATTEMPTS:
             error = f"the run was interrupted {run.attempt} times by the failure or restart of a node; see their logs"
             return self._end(PullEnd(run.id, run.attempt, error, wants_retry=True))
-        self._store.rows("UPDATE pull_runs SET member = ?, epoch = ? WHERE id = ?",
-                         command.member, self._members.epoch(command.member), run.id)
+        self._store.rows(
+            "UPDATE pull_runs SET member = ?, epoch = ? WHERE id = ?",
+            command.member,
+            self._members.epoch(command.member),
+            run.id,
+        )
         self._restart(job, "the run has moved to another member")
         return {}
 
@@ -287,15 +354,22 @@ class PullJobs:
         if not run.is_manual and command.wants_retry and job.retries < len(RETRY_PAUSES_MS):
             self._update(job, retry_ms=max(now_ms, job.due_ms) + RETRY_PAUSES_MS[job.retries])
 
-        if run.is_idle and previous is not None and previous.is_idle and (
-                previous.error, previous.report) == (error, report):
+        if (
+            run.is_idle
+            and previous is not None
+            and previous.is_idle
+            and (previous.error, previous.report) == (error, report)
+        ):
             self._store.rows("DELETE FROM pull_runs WHERE id = ?", previous.id)
             self._store.rows("UPDATE pull_runs SET repeats = ? WHERE id = ?", previous.repeats + 1, run.id)
         # Polls that find nothing, and failures that continue, would otherwise fill the audit log.
         failed_before = previous.report.failed if previous is not None else 0
         if not run.is_idle or bool(error) != bool(job.error) or report.failed > failed_before:
-            self._audit.admin(f"job run {job.name}: run {run.id} {_summary(job, run, error, report)}", actor=run.actor,
-                              member=run.member)
+            self._audit.admin(
+                f"job run {job.name}: run {run.id} {_summary(job, run, error, report)}",
+                actor=run.actor,
+                member=run.member,
+            )
         return {}
 
     def _cancel(self, command: PullCancel) -> Value:
@@ -312,10 +386,20 @@ class PullJobs:
 
     def _close(self, job: Job, run: Run, state: str, error: str, report: Report) -> None:
         """Ends a run and its session, and forgets the oldest runs."""
-        self._store.rows("UPDATE pull_runs SET state = ?, ended_ms = ?, error = ?, report = ? WHERE id = ?",
-                         state, max(1, self._settings.schedule_ms), error, report.encode(), run.id)
-        self._store.rows("DELETE FROM pull_runs WHERE id IN (SELECT id FROM pull_runs WHERE job = ? "
-                         "ORDER BY id DESC LIMIT -1 OFFSET ?)", job.id, MAX_ENDED_RUNS)
+        self._store.rows(
+            "UPDATE pull_runs SET state = ?, ended_ms = ?, error = ?, report = ? WHERE id = ?",
+            state,
+            max(1, self._settings.schedule_ms),
+            error,
+            report.encode(),
+            run.id,
+        )
+        self._store.rows(
+            "DELETE FROM pull_runs WHERE id IN (SELECT id FROM pull_runs WHERE job = ? "
+            "ORDER BY id DESC LIMIT -1 OFFSET ?)",
+            job.id,
+            MAX_ENDED_RUNS,
+        )
         self._sessions.end_by_source(job.session_source, "the run has ended")
 
 

@@ -27,8 +27,9 @@ from raftmft.text.display import clipped
 class Rescues:
     """Applies PullRescue."""
 
-    def __init__(self, context: Context, uploads: Uploads, pending: PendingFiles, store: PullStore,
-                 records: FileRecords) -> None:
+    def __init__(
+        self, context: Context, uploads: Uploads, pending: PendingFiles, store: PullStore, records: FileRecords
+    ) -> None:
         self._state, self._audit, self._uploads = context.state, context.audit, uploads
         self._pending, self._store, self._records = pending, store, records
         self.handlers: Handlers = {PullRescue: self._rescue}
@@ -43,9 +44,18 @@ class Rescues:
         if record is not None and record.state in READ:  # an entry whose outcome was unknown has been applied
             return {}
         self._records.abandon(job, [key], "the file was rescued")
-        self._pending.add_rescued(b"/".join((job.name.encode(), b"%d" % number, *names)), job.settings.user, run.member,
-                                  command.content, command.digest, reason)
+        self._pending.add_rescued(
+            b"/".join((job.name.encode(), b"%d" % number, *names)),
+            job.settings.user,
+            run.member,
+            command.content,
+            command.digest,
+            reason,
+        )
         self._records.put(job, file, HELD, detail=reason, digest=command.digest, size=command.content.size)
-        self._audit.admin(f"job run {job.name}: run {run.id} rescued {clipped(text_of(file.path), MAX_LINE_CHARS)} as "
-                          f"pending file {number}: {reason}", member=run.member)
+        self._audit.admin(
+            f"job run {job.name}: run {run.id} rescued {clipped(text_of(file.path), MAX_LINE_CHARS)} as "
+            f"pending file {number}: {reason}",
+            member=run.member,
+        )
         return {}

@@ -46,18 +46,27 @@ class Report:
 
     def encode(self) -> str:
         """Returns the JSON form."""
-        return json.dumps({name: value for name, value in asdict(self).items()
-                           if value or name not in (*LEVEL_13_COUNTS, "warnings")}, sort_keys=True)
+        return json.dumps(
+            {
+                name: value
+                for name, value in asdict(self).items()
+                if value or name not in (*LEVEL_13_COUNTS, "warnings")
+            },
+            sort_keys=True,
+        )
 
     @classmethod
     def decode(cls, text: str) -> Report:
         """Reverses `encode`. Raises ValueError or TypeError."""
         report = cls(**json.loads(text))
-        if any(type(count) is not int for name, count in asdict(report).items()
-               if name not in ("problems", "warnings")):
+        if any(
+            type(count) is not int for name, count in asdict(report).items() if name not in ("problems", "warnings")
+        ):
             raise ValueError("a count is not an integer")
-        report.problems = [(clipped(str(path), MAX_LINE_CHARS), clipped(str(reason), MAX_LINE_CHARS))
-                           for path, reason in report.problems[:MAX_PROBLEMS]]
+        report.problems = [
+            (clipped(str(path), MAX_LINE_CHARS), clipped(str(reason), MAX_LINE_CHARS))
+            for path, reason in report.problems[:MAX_PROBLEMS]
+        ]
         report.warnings = [clipped(str(line), MAX_LINE_CHARS) for line in report.warnings[:MAX_WARNINGS]]
         return report
 

@@ -76,18 +76,25 @@ class PullStore:
         """Returns the jobs that use a connection, by name."""
         if not self.lookup.is_replicated:
             return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
-        return self._jobs("id IN (SELECT value FROM json_each(?)) ORDER BY name",
-                          json.dumps(list(map(int, self.lookup.names(connection_key(connection)[0])))))
+        return self._jobs(
+            "id IN (SELECT value FROM json_each(?)) ORDER BY name",
+            json.dumps(list(map(int, self.lookup.names(connection_key(connection)[0])))),
+        )
 
     def of_users(self, users: Iterable[str]) -> list[Job]:
         """Returns the jobs of these users, by name. This scans all jobs, so call it in a thread."""
-        return self._jobs("json_extract(settings, '$.user') IN (SELECT value FROM json_each(?)) ORDER BY name",
-                          json.dumps(list(users)))
+        return self._jobs(
+            "json_extract(settings, '$.user') IN (SELECT value FROM json_each(?)) ORDER BY name",
+            json.dumps(list(users)),
+        )
 
     def changed_since(self, version: int) -> Iterator[tuple[int, str]]:
         """Yields the version and name of each job that was set after this Raft index, oldest first."""
-        while rows := self.rows("SELECT version, name FROM pull_jobs WHERE version = "
-                                "(SELECT min(version) FROM pull_jobs WHERE version > ?)", version):
+        while rows := self.rows(
+            "SELECT version, name FROM pull_jobs WHERE version = "
+            "(SELECT min(version) FROM pull_jobs WHERE version > ?)",
+            version,
+        ):
             yield from rows
             version = rows[0][0]
 
@@ -95,8 +102,11 @@ class PullStore:
         """Returns the name and the address fields of the connections that the job had before, latest first."""
         if self._settings.level < RELEASE_0_5:
             return []
-        return [one for text, in self.rows("SELECT former_connections FROM pull_jobs WHERE id = ?", job)
-                for one in json.loads(text)]
+        return [
+            one
+            for (text,) in self.rows("SELECT former_connections FROM pull_jobs WHERE id = ?", job)
+            for one in json.loads(text)
+        ]
 
     def removed_job(self) -> int:
         """Returns the id of a removed job that may still have records, or 0."""
@@ -107,14 +117,19 @@ class PullStore:
     def user_problem(self, job: Job, now_ms: int) -> str:
         """Returns why the job cannot store files as its user, or "" if it can."""
         user = job.settings.user
-        rows = self.rows("SELECT uid, enabled, (SELECT json_extract(fields, '$.expires') FROM terms WHERE "
-                         "kind = 'user' AND name = ?1) FROM users WHERE name = ?1", user)
+        rows = self.rows(
+            "SELECT uid, enabled, (SELECT json_extract(fields, '$.expires') FROM terms WHERE "
+            "kind = 'user' AND name = ?1) FROM users WHERE name = ?1",
+            user,
+        )
         if not rows:
             return f"the user {user} was removed; choose another with raftmft job set {job.name} --user"
         uid, is_enabled, expires = rows[0]
         if uid != job.uid:
-            return (f"the user {user} was removed, and another account has that name now; to use it, run raftmft job "
-                    f"set {job.name} --user {user}")
+            return (
+                f"the user {user} was removed, and another account has that name now; to use it, run raftmft job "
+                f"set {job.name} --user {user}"
+            )
         if not is_enabled:
             return f"the user {user} is disabled; enable the user, or disable the job"
         if expires and now_ms >= moment_ms(expires):
@@ -129,8 +144,10 @@ class PullStore:
                 yield job
 
     def _indexed(self) -> list[tuple[str, list[Key]]]:
-        return [*((str(job.id), [connection_key(job.settings.connection)]) for job in self.jobs()),
-                *((str(job), [REMOVED_JOB]) for job in self._removed_jobs())]
+        return [
+            *((str(job.id), [connection_key(job.settings.connection)]) for job in self.jobs()),
+            *((str(job), [REMOVED_JOB]) for job in self._removed_jobs()),
+        ]
 
     def _jobs(self, condition: str, *values: object) -> list[Job]:
         return [Job.of(row) for row in self.rows(f"SELECT {jobs.COLUMNS} FROM pull_jobs WHERE {condition}", *values)]
@@ -150,8 +167,12 @@ class PullStore:
 
     def assignments(self) -> list[Assignment]:
         """Returns who performs the unfinished runs."""
-        return list(map(Assignment._make, self.rows(
-            "SELECT id, attempt, member, epoch FROM pull_runs WHERE ended_ms = 0 ORDER BY job")))
+        return list(
+            map(
+                Assignment._make,
+                self.rows("SELECT id, attempt, member, epoch FROM pull_runs WHERE ended_ms = 0 ORDER BY job"),
+            )
+        )
 
     def unfinished(self, job: int) -> Run | None:
         """Returns the job's unfinished run, or None."""
@@ -180,11 +201,17 @@ class PullStore:
         """Returns the job's record of the remote file with this key, or None."""
         return next(iter(self._files("job = ? AND key = ?", job, key)), None)
 
-    def files(self, job: int, *, state: str | None = None, before: int | None = None,
-              limit: int = 100) -> list[FileRecord]:
+    def files(
+        self, job: int, *, state: str | None = None, before: int | None = None, limit: int = 100
+    ) -> list[FileRecord]:
         """Returns the job's records, newest first, optionally those in one state and with a number below `before`."""
-        return self._files("job = ? AND number < ? AND state = coalesce(?, state) ORDER BY number DESC LIMIT ?",
-                           job, before or _LAST, state, limit)
+        return self._files(
+            "job = ? AND number < ? AND state = coalesce(?, state) ORDER BY number DESC LIMIT ?",
+            job,
+            before or _LAST,
+            state,
+            limit,
+        )
 
     def files_numbered(self, job: int, number: int) -> list[FileRecord]:
         """Returns the job's records that one entry has written."""
@@ -198,20 +225,31 @@ class PullStore:
 
     def rescued(self, job: Job) -> dict[bytes, FileRecord]:
         """Returns the records of the job's rescued files (rescued.py) by their keys, oldest first."""
-        rows = self.rows(f"SELECT f.* FROM held CROSS JOIN pull_files f INDEXED BY pull_files_held ON number = id AND "
-                         f"state = '{HELD}' WHERE parent = ? AND name > ? AND name < ? ORDER BY +id",
-                         NOWHERE, f"{job.name}/".encode(), f"{job.name}0".encode())
+        rows = self.rows(
+            f"SELECT f.* FROM held CROSS JOIN pull_files f INDEXED BY pull_files_held ON number = id AND "
+            f"state = '{HELD}' WHERE parent = ? AND name > ? AND name < ? ORDER BY +id",
+            NOWHERE,
+            f"{job.name}/".encode(),
+            f"{job.name}0".encode(),
+        )
         return {record.key: record for record in (FileRecord(*row) for row in rows)}
 
     def removal_problem(self, job: Job) -> str:
         """Returns why the job cannot be removed, or "" if it can."""
-        return (f"the job {job.name} has rescued files that may exist nowhere else; deliver them with raftmft job run "
-                f"{job.name}, or delete them with raftmft inspection drop") if self.rescued(job) else ""
+        return (
+            (
+                f"the job {job.name} has rescued files that may exist nowhere else; deliver them with raftmft job run "
+                f"{job.name}, or delete them with raftmft inspection drop"
+            )
+            if self.rescued(job)
+            else ""
+        )
 
     def has_live_version(self, job: int, path: bytes) -> bool:
         """Returns whether the job has the record of a file at this path that may still be on the server."""
-        return bool(self.rows(f"SELECT 1 FROM {AT_PATH} AND state NOT IN {(REMOVED, LOST, ACKNOWLEDGED)} LIMIT 1",
-                              job, path))
+        return bool(
+            self.rows(f"SELECT 1 FROM {AT_PATH} AND state NOT IN {(REMOVED, LOST, ACKNOWLEDGED)} LIMIT 1", job, path)
+        )
 
     def waiting_since(self, job: int, path: bytes) -> int | None:
         """Returns since when the job has waited for any version of a remote path, or for its inspection."""
@@ -220,8 +258,9 @@ class PullStore:
 
     def last_version(self, job: int, path: bytes) -> FileRecord | None:
         """Returns the record of the latest version of a remote path that the job has read or was told to skip."""
-        rows = self.rows(f"SELECT * FROM {AT_PATH} AND state IN {(*READ, REMOVED, EXISTING)} ORDER BY number DESC "
-                         "LIMIT 1", job, path)
+        rows = self.rows(
+            f"SELECT * FROM {AT_PATH} AND state IN {(*READ, REMOVED, EXISTING)} ORDER BY number DESC LIMIT 1", job, path
+        )
         return FileRecord(*rows[0]) if rows else None
 
     def files_at(self, job: int, path: bytes) -> list[FileRecord]:
@@ -238,13 +277,23 @@ class PullStore:
         stored = f"state IN ('{TAKEN}', '{HELD}', '{REMOVED}')"
         if path is not None:
             return bool(self.rows(f"SELECT 1 FROM {AT_PATH} AND marker = ? AND {stored}", job, path, marker))
-        return bool(self.rows(f"SELECT 1 FROM pull_files INDEXED BY pull_files_by_marker WHERE job = ? AND marker = ? "
-                              f"AND marker != x'' AND {stored} LIMIT 1", job, marker))
+        return bool(
+            self.rows(
+                f"SELECT 1 FROM pull_files INDEXED BY pull_files_by_marker WHERE job = ? AND marker = ? "
+                f"AND marker != x'' AND {stored} LIMIT 1",
+                job,
+                marker,
+            )
+        )
 
     def partials(self, job: Job) -> list[bytes]:
         """Returns the keys of the files that the job has stored a part of."""
-        return [key for key, in self.rows("SELECT key FROM resumable WHERE uid = ? AND link = ? ORDER BY key",
-                                          job.uid, job.session_source)]
+        return [
+            key
+            for (key,) in self.rows(
+                "SELECT key FROM resumable WHERE uid = ? AND link = ? ORDER BY key", job.uid, job.session_source
+            )
+        ]
 
     def _files(self, condition: str, *values: object) -> list[FileRecord]:
         return [FileRecord(*row) for row in self.rows(f"SELECT * FROM pull_files WHERE {condition}", *values)]

@@ -48,15 +48,27 @@ _LEVEL_12 = (
 )
 
 LAYOUTS = {
-    PULL_JOBS: Layout(_LEVEL_12, [
-        Table("pull_jobs", "id", is_configuration=True, is_rehearsed=True),
-        Table("pull_runs", "id", is_configuration=True, is_rehearsed=True),
-        Table("pull_files", "job, key", is_configuration=True, is_rehearsed=False)]),
-    RELEASE_0_4: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
-                                   "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)",
-                                   "CREATE INDEX pull_files_lost ON pull_files (job, number) WHERE state = 'lost'"]),
-    RELEASE_0_5: Layout(["ALTER TABLE pull_files ADD COLUMN ctime_ns INTEGER NOT NULL DEFAULT 0",
-                                "ALTER TABLE pull_jobs ADD COLUMN former_connections TEXT NOT NULL DEFAULT '[]'",
-                                "CREATE INDEX pull_jobs_by_user ON pull_jobs (uid)",
-                                "CREATE INDEX connections_by_version ON connections (version)"]),
+    PULL_JOBS: Layout(
+        _LEVEL_12,
+        [
+            Table("pull_jobs", "id", is_configuration=True, is_rehearsed=True),
+            Table("pull_runs", "id", is_configuration=True, is_rehearsed=True),
+            Table("pull_files", "job, key", is_configuration=True, is_rehearsed=False),
+        ],
+    ),
+    RELEASE_0_4: Layout(
+        [
+            "CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
+            "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)",
+            "CREATE INDEX pull_files_lost ON pull_files (job, number) WHERE state = 'lost'",
+        ]
+    ),
+    RELEASE_0_5: Layout(
+        [
+            "ALTER TABLE pull_files ADD COLUMN ctime_ns INTEGER NOT NULL DEFAULT 0",
+            "ALTER TABLE pull_jobs ADD COLUMN former_connections TEXT NOT NULL DEFAULT '[]'",
+            "CREATE INDEX pull_jobs_by_user ON pull_jobs (uid)",
+            "CREATE INDEX connections_by_version ON connections (version)",
+        ]
+    ),
 }

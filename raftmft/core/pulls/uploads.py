@@ -44,14 +44,26 @@ Value = dict[str, Any]
 class PullUploads:
     """`handlers` replace those of `inner`, and call them."""
 
-    def __init__(self, context: Context, fs: FsDomain, pending: PendingFiles, store: PullStore, records: FileRecords,
-                 inner: Handlers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        pending: PendingFiles,
+        store: PullStore,
+        records: FileRecords,
+        inner: Handlers,
+    ) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._namespace, self._uploads, self._pending = fs.namespace, fs.uploads, pending
         self._store, self._records, self._inner = store, records, dict(inner)
         self._resumables, self._renaming = ResumableStore(context.state), fs.renaming
-        self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, Mkdir: self._mkdir,
-                                   Publish: self._publish, ScreenedPublish: self._publish}
+        self.handlers: Handlers = {
+            ResumableCreate: self._create,
+            ResumablePut: self._put,
+            Mkdir: self._mkdir,
+            Publish: self._publish,
+            ScreenedPublish: self._publish,
+        }
 
     def may_be_only_copy(self, session: int) -> bool:
         """Returns whether a session is a job's, whose server may hand out each file only once."""
@@ -81,8 +93,9 @@ class PullUploads:
         elif row is not None:
             # The listed size admits a resumed upload too, because the quota may have been filled since it began.
             is_admitted_again = self._settings.level >= RELEASE_0_4 and (spec.length or 0) > row.size
-            self._resumables.touch(row, name=resolved.name, metadata=spec.metadata,
-                                   length=spec.length if is_admitted_again else row.length)
+            self._resumables.touch(
+                row, name=resolved.name, metadata=spec.metadata, length=spec.length if is_admitted_again else row.length
+            )
         value = self._inner[ResumableCreate](replace(command, spec=spec))
         if self._settings.level >= RELEASE_0_4 and (row := self._resumables.get(owner, spec.key)) is not None:
             self._resumables.touch(row, length=None)
@@ -138,8 +151,14 @@ class PullUploads:
                 resolved = self._resolve(job, who, (*resolved.path[:-1], free_name))
         elif settings.if_exists == REPLACE and resolved.kind == LINK:
             raise _through_link(resolved.path)
-        return ResumableSpec(file.key(settings.connection), resolved.path, file.size, settings.if_exists == REPLACE,
-                             None, file.encode(self._settings.level)), resolved
+        return ResumableSpec(
+            file.key(settings.connection),
+            resolved.path,
+            file.size,
+            settings.if_exists == REPLACE,
+            None,
+            file.encode(self._settings.level),
+        ), resolved
 
     def _check_new(self, job: Job, file: RemoteFile) -> None:
         record = self._store.file(job.id, file.key(job.settings.connection))
@@ -160,8 +179,11 @@ class PullUploads:
         if view.is_private(path):
             raise Refuse(Code.PERMISSION, RESERVED)
         if len((mount := view.rule(path[:-1]).mount).at) > len(job.settings.target_path):
-            raise Refuse(Code.PERMISSION, f"{path_text(path)} is in the folder {mount.folder}, outside the job's "
-                                          "target; rename the directory on the server, or add a job for it")
+            raise Refuse(
+                Code.PERMISSION,
+                f"{path_text(path)} is in the folder {mount.folder}, outside the job's "
+                "target; rename the directory on the server, or add a job for it",
+            )
         resolved = self._namespace.find(who.user, path, follow=False)
         if resolved.path != path:
             raise _through_link(path)
@@ -176,29 +198,53 @@ class PullUploads:
             return free_name
         raise Refuse(Code.CONFLICT, "no name is free for the file now; try again")
 
-    def _record(self, job: Job, who: Principal, file: RemoteFile, where: tuple[int, bytes],
-                command: ResumablePut | Publish | ScreenedPublish, refusal: str = "") -> None:
+    def _record(
+        self,
+        job: Job,
+        who: Principal,
+        file: RemoteFile,
+        where: tuple[int, bytes],
+        command: ResumablePut | Publish | ScreenedPublish,
+        refusal: str = "",
+    ) -> None:
         """Records a file that this entry has published, left pending or refused."""
         size, digest = command.manifest.size, command.digest
         place = self._namespace.place(who.user, *where)
         state = REFUSED if refusal else HELD if self._pending.get(self._state.index) is not None else TAKEN
         rescued = self._store.file(job.id, file.rescued_key) if file.rescued_key else None
-        self._records.put(job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest,
-                          size=size)
+        self._records.put(
+            job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest, size=size
+        )
         if rescued is not None and (row := self._pending.get(rescued.number)) is not None:
             self._pending.drop(row)
         origin = PullOrigin(job.name, job.settings.connection, text_of(file.path))
-        self._audit.record(PULL, user=who.user, path=place.text, target=origin.text, member=who.member,
-                           address=who.address, session=who.session, size=size, digest=digest,
-                           outcome="ok" if state == TAKEN else state)
+        self._audit.record(
+            PULL,
+            user=who.user,
+            path=place.text,
+            target=origin.text,
+            member=who.member,
+            address=who.address,
+            session=who.session,
+            size=size,
+            digest=digest,
+            outcome="ok" if state == TAKEN else state,
+        )
         # The record replaces the completed upload, which would keep a later file with this key from being stored.
-        self._store.rows("DELETE FROM resumable WHERE uid = ? AND link = ? AND key = ?",
-                         job.uid, job.session_source, file.key(job.settings.connection))
+        self._store.rows(
+            "DELETE FROM resumable WHERE uid = ? AND link = ? AND key = ?",
+            job.uid,
+            job.session_source,
+            file.key(job.settings.connection),
+        )
         if state == TAKEN:
             self._records.count_taken(job.id, size)
         if state != REFUSED:
-            self._store.rows("UPDATE pull_runs SET taken = taken + 1, taken_bytes = taken_bytes + ? "
-                             "WHERE job = ? AND ended_ms = 0", size, job.id)
+            self._store.rows(
+                "UPDATE pull_runs SET taken = taken + 1, taken_bytes = taken_bytes + ? WHERE job = ? AND ended_ms = 0",
+                size,
+                job.id,
+            )
 
 
 def _is_resumable(earlier: str, current: str) -> bool:
@@ -209,5 +255,8 @@ def _is_resumable(earlier: str, current: str) -> bool:
 
 
 def _through_link(path: Path) -> Refuse:
-    return Refuse(Code.PERMISSION, f"{path_text(path)} leads through a symbolic link, which a job does not follow; "
-                                   "remove the link, or give the job the directory that it leads to")
+    return Refuse(
+        Code.PERMISSION,
+        f"{path_text(path)} leads through a symbolic link, which a job does not follow; "
+        "remove the link, or give the job the directory that it leads to",
+    )

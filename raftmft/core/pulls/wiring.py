@@ -21,8 +21,17 @@ from raftmft.core.wiring import Context, combine
 class PullsDomain:
     """The components of pull jobs. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, resumable: ResumableUploads, inspection: Inspection,
-                 members: Members, sessions: Sessions, connections: Connections, inner: Handlers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        resumable: ResumableUploads,
+        inspection: Inspection,
+        members: Members,
+        sessions: Sessions,
+        connections: Connections,
+        inner: Handlers,
+    ) -> None:
         self.store = store = PullStore(context.state, context.settings)
         self.records = records = FileRecords(context.state, context.settings, store, resumable)
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
@@ -30,5 +39,10 @@ class PullsDomain:
         inspection.on_refusal.append(records.refused)
         uploads = PullUploads(context, fs, inspection.pending, store, records, inner)
         inspection.may_be_only_copy = uploads.may_be_only_copy
-        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records), uploads,
-                                Rescues(context, fs.uploads, inspection.pending, store, records))
+        self.handlers = combine(
+            self.jobs,
+            records,
+            FileAccounting(context, store, records),
+            uploads,
+            Rescues(context, fs.uploads, inspection.pending, store, records),
+        )

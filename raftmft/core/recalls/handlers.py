@@ -52,8 +52,17 @@ SESSION_ENDED = "an administrator has removed an open file"
 class Recalls:
     """Applies FileRecall and DirectoryRecall."""
 
-    def __init__(self, context: Context, fs: FsDomain, trash: TrashStore, restores: RestoreHandlers, sessions: Sessions,
-                 events: Events, batches: BatchStore, expectations: Expectations) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        trash: TrashStore,
+        restores: RestoreHandlers,
+        sessions: Sessions,
+        events: Events,
+        batches: BatchStore,
+        expectations: Expectations,
+    ) -> None:
         self._state, self._audit, self._trash, self._restores = context.state, context.audit, trash, restores
         self._namespace, self._gate, self._uploads = fs.namespace, fs.namespace.gate, fs.uploads
         self._sessions, self._events, self._batches, self._expectations = sessions, events, batches, expectations
@@ -68,10 +77,24 @@ class Recalls:
     def _file(self, command: FileRecall) -> RestorePut:
         """Describes the file. Its version is omitted so that it is inspected again: it may be in a quarantine."""
         for mode, mtime, maker, digest, *content in self._rows(
-                "SELECT mode, mtime, gid, digest, size, depth, ids FROM inodes WHERE id = ? AND version = ? AND "
-                "version > 0", command.inode, command.version):
-            return RestorePut(command.to_tree, command.to, command.path, FILE, mode, mtime, maker, Manifest(*content),
-                              digest, verdict=command.verdict, actor=command.actor)
+            "SELECT mode, mtime, gid, digest, size, depth, ids FROM inodes WHERE id = ? AND version = ? AND "
+            "version > 0",
+            command.inode,
+            command.version,
+        ):
+            return RestorePut(
+                command.to_tree,
+                command.to,
+                command.path,
+                FILE,
+                mode,
+                mtime,
+                maker,
+                Manifest(*content),
+                digest,
+                verdict=command.verdict,
+                actor=command.actor,
+            )
         raise Refuse(Code.CONFLICT, CHANGED)
 
     def _recall(self, command: FileRecall) -> dict[str, Any]:
@@ -135,40 +158,69 @@ class Recalls:
         namespace, inode, path = self._namespace, command.inode, path_text(source.names)
         content, versions = file.content or EMPTY, []
         if namespace.count_names(inode) == 1:
-            versions = [one for one, in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
+            versions = [one for (one,) in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
             namespace.fresh.blocks.taken(inode)
             namespace.fresh.forget(inode)
         self._expectations.collection.recalled(source.text)
         namespace.unlink(source.chain[-2], source.names[-1], inode, protect_ms=RESTORABLE_MS)
         namespace.changed(source.chain[-2])
         if self._gate.policies.skips_trash(source.tree, path):
-            self._gate.protect_content(source.view.home, path, command.version, content, file.digest, file.mode,
-                                       file.mtime, RESTORABLE_MS)
+            self._gate.protect_content(
+                source.view.home, path, command.version, content, file.digest, file.mode, file.mtime, RESTORABLE_MS
+            )
         self._hide(command, [*versions, *self._same_content(source, content, file.digest)])
 
     def _same_content(self, at: Location, content: Manifest, digest: str) -> list[int]:
         """Returns the recent kept versions of a path that have this content. The file may have been sent twice."""
-        return [version for version, in self._rows(
-            "SELECT version FROM (SELECT * FROM kept WHERE tree = ? AND path = ? ORDER BY at DESC, version DESC "
-            "LIMIT ?) WHERE size = ? AND (ids = ? OR digest = ?)", at.tree, path_text(at.names), AT_ONCE, content.size,
-            content.ids, digest or None)]
+        return [
+            version
+            for (version,) in self._rows(
+                "SELECT version FROM (SELECT * FROM kept WHERE tree = ? AND path = ? ORDER BY at DESC, version DESC "
+                "LIMIT ?) WHERE size = ? AND (ids = ? OR digest = ?)",
+                at.tree,
+                path_text(at.names),
+                AT_ONCE,
+                content.size,
+                content.ids,
+                digest or None,
+            )
+        ]
 
     def _hide(self, command: FileRecall, versions: list[int]) -> None:
         now = self._gate.policies.clock_ms()
         for version in sorted(set(versions)):
-            self._rows("UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?) WHERE version = ?",
-                       now + RESTORABLE_MS, version)
-            self._rows("INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE "
-                       "version = ?", now, version)
-            self._rows("INSERT OR IGNORE INTO recalled VALUES (?,?,?)", version, clipped(command.actor),
-                       clipped(command.reason, MAX_REASON_CHARS))
+            self._rows(
+                "UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?) WHERE version = ?", now + RESTORABLE_MS, version
+            )
+            self._rows(
+                "INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?",
+                now,
+                version,
+            )
+            self._rows(
+                "INSERT OR IGNORE INTO recalled VALUES (?,?,?)",
+                version,
+                clipped(command.actor),
+                clipped(command.reason, MAX_REASON_CHARS),
+            )
 
     def _create(self, target: Location, file: RestorePut, *, is_same_tree: bool) -> None:
         content, name = file.content or EMPTY, target.names[-1]
         parent = self._trash.make_directories(target.view, target.names[:-1], file.maker)
         inode = Admission(self._state, self._namespace).store(
-            Version(Source(origins.RECALL), target.tree, name, content, file.digest, file.maker, file.mode,
-                    mtime=file.mtime, is_inspected=True), Space(NO_QUOTA, 0) if is_same_tree else None)
+            Version(
+                Source(origins.RECALL),
+                target.tree,
+                name,
+                content,
+                file.digest,
+                file.maker,
+                file.mode,
+                mtime=file.mtime,
+                is_inspected=True,
+            ),
+            Space(NO_QUOTA, 0) if is_same_tree else None,
+        )
         self._trash.put_name(parent, name, inode)
         ((sender,),) = self._rows("SELECT name FROM users WHERE uid = ?", file.maker) or [("",)]
         arrival = Arrival(target.text, sender, content.size, file.digest, inode, self._state.stamp_ms)
@@ -193,6 +245,12 @@ class Recalls:
         return {"removed": True}
 
     def _record(self, command: FileRecall | DirectoryRecall, what: str, size: int | None, digest: str | None) -> None:
-        self._audit.record("retention", user=clipped(command.actor) or None, path=command.path,
-                           target=command.to or None, size=size, digest=digest,
-                           outcome=Recall(what, clipped(command.reason, MAX_REASON_CHARS)).text)
+        self._audit.record(
+            "retention",
+            user=clipped(command.actor) or None,
+            path=command.path,
+            target=command.to or None,
+            size=size,
+            digest=digest,
+            outcome=Recall(what, clipped(command.reason, MAX_REASON_CHARS)).text,
+        )

@@ -101,51 +101,79 @@ class RecallQueries:
         if at.inode and not (is_directory and at.kind == DIRECTORY):
             raise Refuse(Code.EXISTS, f"{clipped(at.text)} exists; choose another name, or remove that first")
         if at.missing and self._is_written(at.chain[-1], at.names[-at.missing], 0):
-            raise Refuse(Code.CONFLICT, f"an upload to {clipped(at.text)} is unfinished; choose another name, or see "
-                                        "raftmft file unfinished")
+            raise Refuse(
+                Code.CONFLICT,
+                f"an upload to {clipped(at.text)} is unfinished; choose another name, or see raftmft file unfinished",
+            )
         self._namespace.directories.check(tree, at.missing - (not is_directory))
         return at
 
     def kept(self, at: Location, version: int) -> tuple[Manifest, str]:
         """Returns the content and the digest of a previous version or trash entry of a path."""
         for digest, *content in self._rows(
-                "SELECT digest, size, depth, ids FROM kept WHERE version = ? AND +tree = ? AND (+path = ? OR "
-                "+file = nullif(?, 0))", version, at.tree, path_text(at.names), at.inode):
+            "SELECT digest, size, depth, ids FROM kept WHERE version = ? AND +tree = ? AND (+path = ? OR "
+            "+file = nullif(?, 0))",
+            version,
+            at.tree,
+            path_text(at.names),
+            at.inode,
+        ):
             return Manifest(*content), digest
         raise Refuse(Code.NOT_FOUND, f"no such version of {clipped(at.text)} is kept; see raftmft file versions")
 
     def is_needed(self, at: Location) -> bool:
         """Returns whether a directory has entries or unfinished uploads, or belongs to a grant or a sending."""
         return bool(
-            not at.names or self._profiles.is_private(at.text)
+            not at.names
+            or self._profiles.is_private(at.text)
             or self._rows("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", at.inode)
             or (at.tree < 0 and at.names in self._profiles.division(at.tree_name[2:]).mount_points)
-            or self._is_written(at.chain[-2], at.names[-1], at.inode))
+            or self._is_written(at.chain[-2], at.names[-1], at.inode)
+        )
 
     def readers(self, file: int, version: int) -> list[int]:
         """Returns the live sessions that have a file open for reading or, if `file` is 0, a former version."""
-        return [session for session, in self._rows(
-            f"SELECT DISTINCT session FROM opens o WHERE {'inode' if file else 'version'} = ? AND EXISTS (SELECT 1 "
-            "FROM sessions WHERE id = o.session) ORDER BY 1 LIMIT ?", file or version, AT_ONCE)]
+        return [
+            session
+            for (session,) in self._rows(
+                f"SELECT DISTINCT session FROM opens o WHERE {'inode' if file else 'version'} = ? AND EXISTS (SELECT 1 "
+                "FROM sessions WHERE id = o.session) ORDER BY 1 LIMIT ?",
+                file or version,
+                AT_ONCE,
+            )
+        ]
 
     def writers(self, file: int) -> list[tuple[int, int]]:
         """Returns (upload, session) for the uploads that overwrite a file or copy from it."""
-        return self._rows("SELECT id, session FROM uploads WHERE file = +?1 AND file > 0 UNION SELECT id, session FROM "
-                          "sources CROSS JOIN uploads ON id = upload WHERE inode = ?1 AND inode > 0 ORDER BY 1 "
-                          "LIMIT ?2", file, AT_ONCE)
+        return self._rows(
+            "SELECT id, session FROM uploads WHERE file = +?1 AND file > 0 UNION SELECT id, session FROM "
+            "sources CROSS JOIN uploads ON id = upload WHERE inode = ?1 AND inode > 0 ORDER BY 1 "
+            "LIMIT ?2",
+            file,
+            AT_ONCE,
+        )
 
     def events(self, version: int) -> list[tuple[int, str]]:
         """Returns (event, rule) for the unfinished events whose file or result is this version."""
         return self._rows(
             f"{_OWN_EVENTS} > 0 UNION {_OWN_EVENTS} = 0 AND file != 0 UNION SELECT id, rule FROM event_results r CROSS "
-            "JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 1 LIMIT ?2", version, AT_ONCE)
+            "JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 1 LIMIT ?2",
+            version,
+            AT_ONCE,
+        )
 
     def lists(self, version: int) -> list[Listed]:
         """Returns the unfinished batches and other events that have this version among their files."""
-        return [Listed(*row) for row in self._rows(
-            "SELECT DISTINCT id, rule, (SELECT n.position FROM batch_names n WHERE n.event = f.event AND f.step = 0 "
-            "AND n.position = f.position) FROM event_files f CROSS JOIN events ON id = f.event WHERE "
-            "f.file_version = ? AND state != 'done' ORDER BY 1, 3 LIMIT ?", version, AT_ONCE)]
+        return [
+            Listed(*row)
+            for row in self._rows(
+                "SELECT DISTINCT id, rule, (SELECT n.position FROM batch_names n WHERE n.event = f.event AND f.step = 0 "
+                "AND n.position = f.position) FROM event_files f CROSS JOIN events ON id = f.event WHERE "
+                "f.file_version = ? AND state != 'done' ORDER BY 1, 3 LIMIT ?",
+                version,
+                AT_ONCE,
+            )
+        ]
 
     def _is_written(self, parent: int, name: bytes, inode: int) -> bool:
         return is_busy(self._state, parent, name, inode) or has_partials(self._state, parent, name, inode)

@@ -42,20 +42,36 @@ def own_directories(namespace: Namespace, old: str, new: str) -> list[OwnDirecto
     """Returns the user's directories, deepest first. Raises Refuse if one cannot get its new name."""
     catalog = namespace.profiles.catalog
     holders = [(USER, old), *((GROUP, group) for group in catalog.groups_of(old))]
-    templates = {(grant["folder"], grant[SUBDIRECTORY]) for holder in holders for grant in catalog.grants(*holder)
-                 if USER_PLACEHOLDER in grant.get(SUBDIRECTORY, "")}
+    templates = {
+        (grant["folder"], grant[SUBDIRECTORY])
+        for holder in holders
+        for grant in catalog.grants(*holder)
+        if USER_PLACEHOLDER in grant.get(SUBDIRECTORY, "")
+    }
     mounted = {one for template in sorted(templates) for one in of_template(namespace, *template, old, new)}
-    others = catalog.rows("SELECT DISTINCT folder, subdirectory FROM grants WHERE kind = ? AND instr(subdirectory, ?) "
-                          "ORDER BY 1, 2 LIMIT ?", GROUP, USER_PLACEHOLDER, MAX_OTHER_TEMPLATES)
-    left = {one for folder, template in others for one in of_template(namespace, folder, template, old, new)
-            if one.inode and not one.is_taken}
+    others = catalog.rows(
+        "SELECT DISTINCT folder, subdirectory FROM grants WHERE kind = ? AND instr(subdirectory, ?) "
+        "ORDER BY 1, 2 LIMIT ?",
+        GROUP,
+        USER_PLACEHOLDER,
+        MAX_OTHER_TEMPLATES,
+    )
+    left = {
+        one
+        for folder, template in others
+        for one in of_template(namespace, folder, template, old, new)
+        if one.inode and not one.is_taken
+    }
     found = sorted(mounted | left, reverse=True)
     if len({place for one in found for place in (one.location, one.target)}) < 2 * len(found):
         raise Refuse(Code.CONFLICT, f"the subdirectories of {old} and {new} would overlap; choose another name")
     for one in found:
         if one.inode and one.is_taken:
-            raise Refuse(Code.EXISTS, f"{one.location} cannot be renamed, because {one.target} exists; move that away "
-                                      "with raftmft file move, or choose another name")
+            raise Refuse(
+                Code.EXISTS,
+                f"{one.location} cannot be renamed, because {one.target} exists; move that away "
+                "with raftmft file move, or choose another name",
+            )
     return found
 
 
@@ -71,9 +87,15 @@ def of_template(namespace: Namespace, folder: str, template: str, old: str, new:
         if name != new_name and kind == DIRECTORY:
             is_taken = namespace.lookup(parent, new_name) or rows(
                 "SELECT 1 FROM held WHERE parent = ?1 AND name = ?2 UNION ALL "
-                "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2", parent, new_name)
-            found.append(OwnDirectory(f"/:{folder}{path_text(before[:depth])}", tree, parent, name, new_name, inode,
-                                      bool(is_taken)))
+                "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2",
+                parent,
+                new_name,
+            )
+            found.append(
+                OwnDirectory(
+                    f"/:{folder}{path_text(before[:depth])}", tree, parent, name, new_name, inode, bool(is_taken)
+                )
+            )
     return found
 
 
@@ -93,8 +115,9 @@ def rename_directory(state: State, namespace: Namespace, directory: OwnDirectory
         return
     earlier = new_name[:200].decode(errors="ignore").encode() + b" (before %d)" % state.index
     for source, target in ((new_name, earlier), (name, new_name)):
-        state.db.execute("UPDATE past_names SET name = ? WHERE tree = ? AND parent = ? AND name = ?",
-                         (target, tree, parent, source))
+        state.db.execute(
+            "UPDATE past_names SET name = ? WHERE tree = ? AND parent = ? AND name = ?", (target, tree, parent, source)
+        )
     if inode:
         state.db.execute("UPDATE dentries SET name = ? WHERE parent = ? AND name = ?", (new_name, parent, name))
         namespace.changed(parent)

@@ -26,15 +26,31 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 
 REASON = "user renamed"
-_USER_COLUMNS = {"users": "name", "memberships": "user", "guesses": "user", "wrong_secrets": "user", "opens": "user",
-                 "arrivals": "user", "uncollected": "uploader", "misses": "user"}
+_USER_COLUMNS = {
+    "users": "name",
+    "memberships": "user",
+    "guesses": "user",
+    "wrong_secrets": "user",
+    "opens": "user",
+    "arrivals": "user",
+    "uncollected": "uploader",
+    "misses": "user",
+}
 
 
 class Renaming:
     """Applies UserRename and UserRenameStep."""
 
-    def __init__(self, context: Context, namespace: Namespace, identity: IdentityDomain, rules: RulesDomain,
-                 expectations: Expectations, jobs: PullJobs, keepers: Keepers) -> None:
+    def __init__(
+        self,
+        context: Context,
+        namespace: Namespace,
+        identity: IdentityDomain,
+        rules: RulesDomain,
+        expectations: Expectations,
+        jobs: PullJobs,
+        keepers: Keepers,
+    ) -> None:
         self._context, self._state, self._audit = context, context.state, context.audit
         self._namespace, self._identity, self._rules = namespace, identity, rules
         self._expectations, self._jobs, self._keepers = expectations, jobs, keepers
@@ -71,15 +87,21 @@ class Renaming:
     def _end_sessions(self, uid: int) -> Ids:
         """Workers know a session's user by name, so no session may continue. Web sign-ins simply begin new ones."""
         sessions = self._identity.sessions
-        first = [session for session, in self._state.db.execute(
-            "SELECT id FROM sessions WHERE uid = ? ORDER BY id LIMIT ?", (uid, MAX_EXPIRED_AT_ONCE))]
+        first = [
+            session
+            for (session,) in self._state.db.execute(
+                "SELECT id FROM sessions WHERE uid = ? ORDER BY id LIMIT ?", (uid, MAX_EXPIRED_AT_ONCE)
+            )
+        ]
         return sessions.end_each(first, REASON) + sessions.revoke_all_of(uid)
 
     def _write_edits(self, plan: RenamePlan) -> None:
         for table, key, values in plan.edits:
             verb = "UPDATE OR REPLACE" if table == "rule_marks" else "UPDATE"  # a removed user leaves marks behind
-            self._state.db.execute(f"{verb} {table} SET {'=?, '.join(values)}=? WHERE {'=? AND '.join(key)}=?",
-                                   (*values.values(), *key.values()))
+            self._state.db.execute(
+                f"{verb} {table} SET {'=?, '.join(values)}=? WHERE {'=? AND '.join(key)}=?",
+                (*values.values(), *key.values()),
+            )
 
     def _write_account(self, plan: RenamePlan, command: UserRename) -> None:
         db, names = self._state.db, (plan.new, plan.old)
@@ -87,8 +109,11 @@ class Renaming:
             db.execute(f"UPDATE OR REPLACE {table} SET {column} = ? WHERE {column} = ?", names)
         for table in ("terms", "grants"):
             db.execute(f"UPDATE {table} SET name = ? WHERE name = ? AND kind = ?", (*names, USER))
-        db.execute("UPDATE OR REPLACE downloads SET user = ?1 || substr(user, length(?2) + 1) "
-                   "WHERE instr(user || '/', ?2 || '/') = 1", names)
+        db.execute(
+            "UPDATE OR REPLACE downloads SET user = ?1 || substr(user, length(?2) + 1) "
+            "WHERE instr(user || '/', ?2 || '/') = 1",
+            names,
+        )
         db.execute("DELETE FROM removed_senders WHERE name = ?", (plan.new,))
         db.execute("UPDATE totp SET sealed = ? WHERE uid = ?", (command.new_seed, plan.uid))
         # A login that was verified for a previous holder of the new name must not match by coincidence.
@@ -110,18 +135,22 @@ class Renaming:
             self._expectations.store.index(name, Terms.of(spec))
         for name, (settings, location) in plan.jobs.items():
             self._jobs.follow_rename(name, settings, location, REASON)
-        for number, in self._state.for_ids(
-                "SELECT id FROM events WHERE +state = ? AND NOT blocked AND due_ms <= ? AND id IN ({ids})",
-                [edit.key["id"] for edit in plan.edited("events")], WAITING, self._state.stamp_ms):
+        for (number,) in self._state.for_ids(
+            "SELECT id FROM events WHERE +state = ? AND NOT blocked AND due_ms <= ? AND id IN ({ids})",
+            [edit.key["id"] for edit in plan.edited("events")],
+            WAITING,
+            self._state.stamp_ms,
+        ):
             self._end_turn(number)
 
     def _end_turn(self, number: int) -> None:
         """Makes a running attempt stale if it may write to an old location. Others count, so nothing is sent twice."""
         event = self._rules.events.get(number)
         assert event is not None
-        for action in self._rules.registry.spec_of(event.version)["actions"][event.step:][:1]:
+        for action in self._rules.registry.spec_of(event.version)["actions"][event.step :][:1]:
             is_plain_command = kind_of(action) == "command" and not any(
-                option in action["line"] for option in (" to=", " name="))
+                option in action["line"] for option in (" to=", " name=")
+            )
             if kind_of(action) in WRITING_ACTIONS and not is_plain_command:
                 self._rules.events.restate(event, event.facts)
                 self._rules.events.stirred.add((event.member, event.rule))

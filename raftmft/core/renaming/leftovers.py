@@ -36,10 +36,14 @@ class Leftovers:
             return False
         *fields, uid = json.loads(stored)
         db, translation = self._state.db, Translation(*fields)
-        links = db.execute("SELECT id, location FROM ended_links WHERE name = ? AND uid = ? ORDER BY id LIMIT ?",
-                           (translation.old, uid, self.rows_at_once)).fetchall()
-        db.executemany("UPDATE ended_links SET name = ?, location = ? WHERE id = ?",
-                       [(translation.new, translation.location(location), link) for link, location in links])
+        links = db.execute(
+            "SELECT id, location FROM ended_links WHERE name = ? AND uid = ? ORDER BY id LIMIT ?",
+            (translation.old, uid, self.rows_at_once),
+        ).fetchall()
+        db.executemany(
+            "UPDATE ended_links SET name = ?, location = ? WHERE id = ?",
+            [(translation.new, translation.location(location), link) for link, location in links],
+        )
         left = self.rows_at_once - len(links)
         for location in sorted(translation.directories):
             left -= self._move_paths(translation, location, left)
@@ -51,14 +55,24 @@ class Leftovers:
         db, (folder, top) = self._state.db, location[2:].split("/", 1)
         (tree,) = db.execute("SELECT id FROM folders WHERE name = ?", (folder,)).fetchone() or (0,)
         below = "tree = ? AND path >= ? AND path < ?"  # "0" follows "/"
-        kept = db.execute(f"SELECT version, path FROM kept WHERE {below} ORDER BY path, at, version LIMIT ?",
-                          (tree, f"/{top}/", f"/{top}0", limit)).fetchall()
-        db.executemany("UPDATE kept SET path = ? WHERE version = ?",
-                       [(translation.in_folder(folder, path), version) for version, path in kept])
+        kept = db.execute(
+            f"SELECT version, path FROM kept WHERE {below} ORDER BY path, at, version LIMIT ?",
+            (tree, f"/{top}/", f"/{top}0", limit),
+        ).fetchall()
+        db.executemany(
+            "UPDATE kept SET path = ? WHERE version = ?",
+            [(translation.in_folder(folder, path), version) for version, path in kept],
+        )
         key = bytes_of(top)
-        imported = db.execute(f"SELECT path FROM imported WHERE {below} ORDER BY path LIMIT ?",
-                              (tree, key + b"/", key + b"0", limit - len(kept))).fetchall()
-        db.executemany("UPDATE OR REPLACE imported SET path = ? WHERE tree = ? AND path = ?",
-                       [(bytes_of(translation.in_folder(folder, f"/{text_of(path)}"))[1:], tree, path)
-                        for path, in [*imported, (key,)]])
+        imported = db.execute(
+            f"SELECT path FROM imported WHERE {below} ORDER BY path LIMIT ?",
+            (tree, key + b"/", key + b"0", limit - len(kept)),
+        ).fetchall()
+        db.executemany(
+            "UPDATE OR REPLACE imported SET path = ? WHERE tree = ? AND path = ?",
+            [
+                (bytes_of(translation.in_folder(folder, f"/{text_of(path)}"))[1:], tree, path)
+                for (path,) in [*imported, (key,)]
+            ],
+        )
         return len(kept) + len(imported)

@@ -25,8 +25,10 @@ from raftmft.core.wiring import Context
 MAX_EDITS = 5000
 MAX_SEARCHED = 250_000
 """The most events, and the most files of events, that one entry searches for the name."""
-_IS_UNPACKING = ("SELECT 1 FROM events CROSS JOIN rule_specs USING (version) WHERE id = ? AND progress != '' AND "
-                 "json_extract(spec, '$.actions[' || step || '].line') GLOB 'unzip*'")
+_IS_UNPACKING = (
+    "SELECT 1 FROM events CROSS JOIN rule_specs USING (version) WHERE id = ? AND progress != '' AND "
+    "json_extract(spec, '$.actions[' || step || '].line') GLOB 'unzip*'"
+)
 
 
 class Edit(NamedTuple):
@@ -87,37 +89,56 @@ class RenamePlan:
 
     def _check_work(self) -> None:
         for tree in sorted({self.uid, *(one.tree for one in self.directories)}):
-            if self._rows("SELECT 1 FROM histories WHERE tree = ? AND restores > 0 AND pinned_until_ms > "
-                          "(SELECT clock_ms FROM retention)", tree):
+            if self._rows(
+                "SELECT 1 FROM histories WHERE tree = ? AND restores > 0 AND pinned_until_ms > "
+                "(SELECT clock_ms FROM retention)",
+                tree,
+            ):
                 raise Refuse(Code.CONFLICT, f"files of {self.old} are being restored; try again after the restore")
         for table in ("events", "event_files"):
             if self._rows(f"SELECT 1 FROM {table} LIMIT 1 OFFSET ?", MAX_SEARCHED):
-                raise Refuse(Code.LIMIT, f"more than {MAX_SEARCHED} files are waiting for rules; let their events "
-                                         "finish first, see raftmft event list")
+                raise Refuse(
+                    Code.LIMIT,
+                    f"more than {MAX_SEARCHED} files are waiting for rules; let their events "
+                    "finish first, see raftmft event list",
+                )
         sender = f'"user": {json.dumps(self.new)}'
-        if self._rows("SELECT 1 FROM held WHERE user = ?1 UNION ALL SELECT 1 FROM events WHERE state IN ('waiting', "
-                      "'failed') AND file AND instr(facts, ?2) UNION ALL SELECT 1 FROM event_files WHERE "
-                      "instr(facts, ?2) LIMIT 1", self.new, sender):
-            raise Refuse(Code.CONFLICT, f"files of a removed user {self.new} are still being processed; finish or drop "
-                                        "them first, see raftmft event list and raftmft inspection list")
+        if self._rows(
+            "SELECT 1 FROM held WHERE user = ?1 UNION ALL SELECT 1 FROM events WHERE state IN ('waiting', "
+            "'failed') AND file AND instr(facts, ?2) UNION ALL SELECT 1 FROM event_files WHERE "
+            "instr(facts, ?2) LIMIT 1",
+            self.new,
+            sender,
+        ):
+            raise Refuse(
+                Code.CONFLICT,
+                f"files of a removed user {self.new} are still being processed; finish or drop "
+                "them first, see raftmft event list and raftmft inspection list",
+            )
 
     def _add(self, table: str, key: Json, **values: Any) -> None:
         self.edits.append(Edit(table, key, values))
         if len(self.edits) > MAX_EDITS:
-            raise Refuse(Code.LIMIT, f"more than {MAX_EDITS} unfinished events, expected files and settings refer to "
-                                     f"{self.old}; reduce them first, see raftmft event list and raftmft expect list")
+            raise Refuse(
+                Code.LIMIT,
+                f"more than {MAX_EDITS} unfinished events, expected files and settings refer to "
+                f"{self.old}; reduce them first, see raftmft event list and raftmft expect list",
+            )
 
-    def _containing(self, table: str, key: str, column: str, texts: Iterable[str],
-                    where: str = "1") -> Iterator[tuple[Json, Any]]:
+    def _containing(
+        self, table: str, key: str, column: str, texts: Iterable[str], where: str = "1"
+    ) -> Iterator[tuple[Json, Any]]:
         """Yields the key and the column of each row in which the column contains one of the texts."""
         for *values, found in self._db.execute(
-                f"SELECT {key}, {column} FROM {table} WHERE {where} AND instr({column}, ?) AND EXISTS (SELECT 1 FROM "
-                f"json_each(?) wanted WHERE instr({table}.{column}, wanted.value)) ORDER BY {key}",
-                (self._escaped if column == "facts" else "", json.dumps(list(texts)))):
+            f"SELECT {key}, {column} FROM {table} WHERE {where} AND instr({column}, ?) AND EXISTS (SELECT 1 FROM "
+            f"json_each(?) wanted WHERE instr({table}.{column}, wanted.value)) ORDER BY {key}",
+            (self._escaped if column == "facts" else "", json.dumps(list(texts))),
+        ):
             yield dict(zip(key.split(", "), values, strict=True)), found
 
-    def _translate(self, table: str, key: str, column: str, texts: Iterable[str],
-                   translate: Callable[[str], str]) -> None:
+    def _translate(
+        self, table: str, key: str, column: str, texts: Iterable[str], translate: Callable[[str], str]
+    ) -> None:
         for row, text in self._containing(table, key, column, texts):
             if (translated := translate(text)) != text:
                 self._add(table, row, **{column: translated})
@@ -130,7 +151,7 @@ class RenamePlan:
             if (after := self.translation.rule(before)) == before:
                 continue
             self._add("rule_specs", key, spec=json.dumps(after))
-            for name, in self._rows("SELECT name FROM rules WHERE version = ?", key["version"]):
+            for (name,) in self._rows("SELECT name FROM rules WHERE version = ?", key["version"]):
                 self.rules[name] = after
             if any(after.get(field) != before.get(field) for field in ("actions", "on_failure")):
                 versions.append(key["version"])
@@ -147,25 +168,48 @@ class RenamePlan:
 
         numbers = {key["id"] for key, _ in self._containing("events", "id", "facts", texts, unfinished)}
         for version in versions:
-            numbers.update(number for number, in self._rows(
-                f"SELECT id FROM events WHERE (version = ?1 OR version BETWEEN 1 - ?2 * (?1 + 1) AND -?2 * ?1) AND "
-                f"+{unfinished}", version, MAX_PARTS))
+            numbers.update(
+                number
+                for (number,) in self._rows(
+                    f"SELECT id FROM events WHERE (version = ?1 OR version BETWEEN 1 - ?2 * (?1 + 1) AND -?2 * ?1) AND "
+                    f"+{unfinished}",
+                    version,
+                    MAX_PARTS,
+                )
+            )
         moves = [self._index, [[translation.location(root), root] for root in reversed(translation.roots)]]
         for number in sorted(numbers):
             if self._rows(_IS_UNPACKING, number):  # with another target, it would publish the same files again
-                raise Refuse(Code.CONFLICT, f"event {number} has unpacked only a part of an archive; let it finish or "
-                                            "drop it first, see raftmft event list")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"event {number} has unpacked only a part of an archive; let it finish or "
+                    "drop it first, see raftmft event list",
+                )
             ((text, lane, source),) = self._rows("SELECT facts, lane, source FROM events WHERE id = ?", number)
             facts = translated(json.loads(text))
             facts[FORMER_LOCATIONS] = [moves, *facts.get(FORMER_LOCATIONS, ())]
-            self._add("events", {"id": number}, facts=json.dumps(facts, sort_keys=True),
-                      lane=lane and facts["user"], source=translation.location(source))
-        for table, key in (("event_results", "event, step"), ("event_files", "event, step, position"),
-                           ("unclosed", "upload")):
-            self._translate(table, key, "facts", texts,
-                            lambda text: json.dumps(translated(json.loads(text)), sort_keys=True))
-        for number, in self._rows("SELECT id FROM held CROSS JOIN inodes USING (id) WHERE user = ? AND (gid = ? "
-                                  "OR (session = 0 AND id > ?)) ORDER BY id", self.old, self.uid, removed_at):
+            self._add(
+                "events",
+                {"id": number},
+                facts=json.dumps(facts, sort_keys=True),
+                lane=lane and facts["user"],
+                source=translation.location(source),
+            )
+        for table, key in (
+            ("event_results", "event, step"),
+            ("event_files", "event, step, position"),
+            ("unclosed", "upload"),
+        ):
+            self._translate(
+                table, key, "facts", texts, lambda text: json.dumps(translated(json.loads(text)), sort_keys=True)
+            )
+        for (number,) in self._rows(
+            "SELECT id FROM held CROSS JOIN inodes USING (id) WHERE user = ? AND (gid = ? "
+            "OR (session = 0 AND id > ?)) ORDER BY id",
+            self.old,
+            self.uid,
+            removed_at,
+        ):
             self._add("held", {"id": number}, user=self.new)
 
     def _plan_expectations(self) -> None:
@@ -176,8 +220,11 @@ class RenamePlan:
                 self._add("expectations", key, spec=json.dumps(after, sort_keys=True), version=self._index)
 
     def _plan_jobs(self) -> None:
-        for name, uid, text, location in self._rows("SELECT name, uid, settings, location FROM pull_jobs WHERE uid = ? "
-                                                    "OR instr(location, ?) ORDER BY name", self.uid, self.old):
+        for name, uid, text, location in self._rows(
+            "SELECT name, uid, settings, location FROM pull_jobs WHERE uid = ? OR instr(location, ?) ORDER BY name",
+            self.uid,
+            self.old,
+        ):
             moved = self.translation.location(location)
             if uid != self.uid and (moved == location or not location.startswith("/:")):
                 continue
@@ -189,8 +236,11 @@ class RenamePlan:
     def _plan_as2_partners(self) -> None:
         """A new version also refuses a concurrent change that still has the old name."""
         for name, user, text in self._rows(
-                "SELECT p.name, users.name, spec FROM as2_partners p JOIN users USING (uid) WHERE uid = ? OR "
-                "instr(json_extract(spec, '$.directory'), ?) ORDER BY 1", self.uid, self.old):
+            "SELECT p.name, users.name, spec FROM as2_partners p JOIN users USING (uid) WHERE uid = ? OR "
+            "instr(json_extract(spec, '$.directory'), ?) ORDER BY 1",
+            self.uid,
+            self.old,
+        ):
             spec = json.loads(text)
             before = tuple(filter(None, spec["directory"].encode().split(b"/")))
             if (after := self._in_view(user, before)) != before or user == self.old:
@@ -199,15 +249,21 @@ class RenamePlan:
 
     def _plan_columns(self) -> None:
         old, new, translation = self.old, self.new, self.translation
-        for table, key, column in (("policies", "tree", "path"), ("holds", "id", "path"), ("arrivals", "id", "file"),
-                                   ("uncollected", "id", "file"), ("misses", "id", "file"),
-                                   ("expectation_progress", "name", "last_file"), ("batches", "event", "directory")):
+        for table, key, column in (
+            ("policies", "tree", "path"),
+            ("holds", "id", "path"),
+            ("arrivals", "id", "file"),
+            ("uncollected", "id", "file"),
+            ("misses", "id", "file"),
+            ("expectation_progress", "name", "last_file"),
+            ("batches", "event", "directory"),
+        ):
             self._translate(table, key, column, translation.roots, translation.location)
         for number, what in self._rows("SELECT id, what FROM keeper_requests WHERE subject = ?", f"/{old}"):
             self._add("keeper_requests", {"id": number}, subject=f"/{new}", what=what.replace(f"/{old}", f"/{new}", 1))
         keys = self._rows("SELECT fingerprint FROM user_keys WHERE uid = ? ORDER BY 1", self.uid)
-        for subject in (QUOTA, "the account", *(f"the key {key} of" for key, in keys)):
-            for rule, in self._rows("SELECT rule FROM rule_marks WHERE subject = ? ORDER BY 1", f"{subject} {old}"):
+        for subject in (QUOTA, "the account", *(f"the key {key} of" for (key,) in keys)):
+            for (rule,) in self._rows("SELECT rule FROM rule_marks WHERE subject = ? ORDER BY 1", f"{subject} {old}"):
                 self._add("rule_marks", {"rule": rule, "subject": f"{subject} {old}"}, subject=f"{subject} {new}")
 
     def _plan_shared_paths(self) -> None:
@@ -215,19 +271,31 @@ class RenamePlan:
         if not self.directories:
             return
         for kind, name, folder, at, path, below in self._rows(
-                "SELECT kind, name, folder, at, path, subdirectory FROM grants WHERE instr(subdirectory || path, ?) "
-                "ORDER BY kind, name, at, path", self.old):
+            "SELECT kind, name, folder, at, path, subdirectory FROM grants WHERE instr(subdirectory || path, ?) "
+            "ORDER BY kind, name, at, path",
+            self.old,
+        ):
             new_below = self.translation.in_folder(folder, below)
             new_path = self.translation.in_folder(folder, below + path).removeprefix(new_below)
-            if new_path != path and self._rows("SELECT 1 FROM grants WHERE (kind, name, at, path) = (?,?,?,?)",
-                                               kind, name, at, new_path):
-                raise Refuse(Code.CONFLICT, f"the {kind} {name} has grants for both {path} and {new_path} of the "
-                                            f"folder {folder}; revoke one of them first")
+            if new_path != path and self._rows(
+                "SELECT 1 FROM grants WHERE (kind, name, at, path) = (?,?,?,?)", kind, name, at, new_path
+            ):
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"the {kind} {name} has grants for both {path} and {new_path} of the "
+                    f"folder {folder}; revoke one of them first",
+                )
             if (new_below, new_path) != (below, path):
-                self._add("grants", {"kind": kind, "name": name, "at": at, "path": path}, path=new_path,
-                          subdirectory=new_below)
-        for link, owner, path in self._rows("SELECT id, name, path FROM share_links CROSS JOIN users USING (uid) WHERE "
-                                            "instr(path, ?) ORDER BY id", self.old.encode()):
+                self._add(
+                    "grants",
+                    {"kind": kind, "name": name, "at": at, "path": path},
+                    path=new_path,
+                    subdirectory=new_below,
+                )
+        for link, owner, path in self._rows(
+            "SELECT id, name, path FROM share_links CROSS JOIN users USING (uid) WHERE instr(path, ?) ORDER BY id",
+            self.old.encode(),
+        ):
             if (moved := b"/".join(self._in_view(owner, tuple(path.split(b"/"))))) != path:
                 self._add("share_links", {"id": link}, path=moved)
 

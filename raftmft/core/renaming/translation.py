@@ -39,8 +39,10 @@ class Translation:
         if self.old not in text or not text.startswith("/"):
             return text
         names = text.split("/")
-        below = [self.directories.get("/".join(names[:at + 1]), name) if self.old in name else name
-                 for at, name in enumerate(names)][2:]
+        below = [
+            self.directories.get("/".join(names[: at + 1]), name) if self.old in name else name
+            for at, name in enumerate(names)
+        ][2:]
         return "/".join(["", self.user(names[1]), *below])
 
     def in_folder(self, folder: str, path: str) -> str:
@@ -50,12 +52,15 @@ class Translation:
     def in_view(self, view: View, path: Path) -> Path:
         """Translates a path of any user's view. It changes only if a renamed directory is below the mount point."""
         mount = view.rule(path).mount
-        return mount.at + split(self.in_folder(mount.folder, path_text(mount.in_tree(path)))[1:])[len(mount.below):]
+        return mount.at + split(self.in_folder(mount.folder, path_text(mount.in_tree(path)))[1:])[len(mount.below) :]
 
     def fields(self, values: Json, *locations: str) -> Json:
         """Translates the field "user" and these locations, where they are present."""
-        return values | {key: self.user(values[key]) if key == "user" else self.location(values[key])
-                         for key in ("user", *locations) if key in values}
+        return values | {
+            key: self.user(values[key]) if key == "user" else self.location(values[key])
+            for key in ("user", *locations)
+            if key in values
+        }
 
     def rule(self, spec: Json) -> Json:
         """Translates the conditions and actions of a rule."""

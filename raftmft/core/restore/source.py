@@ -48,17 +48,30 @@ class RestoreSource:
 
     def __init__(self, context: Context) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self.handlers: Handlers = {RestoreBegin: self._begin, RestoreEnd: self._end, RestoreAbandon: self._abandon,
-                                   RestoreOrigin: self._origin}
+        self.handlers: Handlers = {
+            RestoreBegin: self._begin,
+            RestoreEnd: self._end,
+            RestoreAbandon: self._abandon,
+            RestoreOrigin: self._origin,
+        }
 
     def latest(self) -> Restore | None:
         """Returns the restore that is in progress or ended last, or None if there has never been one."""
         get = self._settings.get
         if not (state := get("restore_state", "")):
             return None
-        return Restore(get("restore_began_at", 0), state, get("restore_location", ""), get("restore_snapshot", ""),
-                       get("restore_through", 0), get("restore_bytes", 0), get("restore_sealed", b""),
-                       get("restore_target", ""), get("restore_missing", 0), bool(get("restore_on_demand", 0)))
+        return Restore(
+            get("restore_began_at", 0),
+            state,
+            get("restore_location", ""),
+            get("restore_snapshot", ""),
+            get("restore_through", 0),
+            get("restore_bytes", 0),
+            get("restore_sealed", b""),
+            get("restore_target", ""),
+            get("restore_missing", 0),
+            bool(get("restore_on_demand", 0)),
+        )
 
     def current(self) -> Restore | None:
         """Returns the restore that is in progress, or None."""
@@ -72,8 +85,10 @@ class RestoreSource:
         if command.cluster_id in ("", self._settings.cluster_id) or not 0 <= command.last_index < self._state.index:
             raise Refuse(Code.INVALID, "a restored cluster continues an earlier state of another cluster")
         add_ancestor(self._settings, clipped(command.cluster_id), command.last_index)
-        self._settings.put("restore_differences", json.dumps(
-            [clipped(line, MAX_TEXT) for line in command.differences[:MAX_DIFFERENCES]]))
+        self._settings.put(
+            "restore_differences",
+            json.dumps([clipped(line, MAX_TEXT) for line in command.differences[:MAX_DIFFERENCES]]),
+        )
         return {}
 
     def _begin(self, command: RestoreBegin) -> dict[str, Any]:
@@ -84,11 +99,21 @@ class RestoreSource:
         if not (0 <= command.through < MAX_NUMBER and 0 <= command.total_bytes < MAX_NUMBER):
             raise Refuse(Code.INVALID, "the index or the size of the snapshot is out of range")
         location, snapshot = clipped(command.location, MAX_TEXT), clipped(command.snapshot)
-        self._store({
-            RESTORING_SNAPSHOT: snapshot, "restore_state": COPYING, "restore_location": location,
-            "restore_snapshot": snapshot, "restore_through": command.through, "restore_bytes": command.total_bytes,
-            "restore_sealed": command.sealed, "restore_target": clipped(command.target), "restore_missing": 0,
-            "restore_on_demand": int(command.on_demand), "restore_began_at": self._state.index})
+        self._store(
+            {
+                RESTORING_SNAPSHOT: snapshot,
+                "restore_state": COPYING,
+                "restore_location": location,
+                "restore_snapshot": snapshot,
+                "restore_through": command.through,
+                "restore_bytes": command.total_bytes,
+                "restore_sealed": command.sealed,
+                "restore_target": clipped(command.target),
+                "restore_missing": 0,
+                "restore_on_demand": int(command.on_demand),
+                "restore_began_at": self._state.index,
+            }
+        )
         self._audit.admin(f"restore of content begins: snapshot {snapshot} from {location}", actor=command.actor)
         return {}
 
@@ -103,8 +128,10 @@ class RestoreSource:
             # The sealed source is kept, so that the copy can be retried once the backup has been repaired.
             self._store({RESTORING_SNAPSHOT: "", "restore_state": INCOMPLETE, "restore_missing": command.missing})
             files = f", among them those of {clipped(command.examples, MAX_TEXT)}" if command.examples else ""
-            self._audit.admin(f"restore of content is incomplete: {source} could not supply "
-                              f"{counted(command.missing, 'chunk')}{files}")
+            self._audit.admin(
+                f"restore of content is incomplete: {source} could not supply "
+                f"{counted(command.missing, 'chunk')}{files}"
+            )
         else:
             self._store({RESTORING_SNAPSHOT: "", "restore_state": COMPLETE, "restore_sealed": b""})
             self._audit.admin(f"restore of content is complete: {source}")
@@ -113,8 +140,9 @@ class RestoreSource:
     def _abandon(self, command: RestoreAbandon) -> dict[str, Any]:
         restore = self._require()
         self._store({RESTORING_SNAPSHOT: "", "restore_state": ABANDONED})
-        self._audit.admin(f"restore of content is abandoned: snapshot {restore.snapshot} from {restore.location}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"restore of content is abandoned: snapshot {restore.snapshot} from {restore.location}", actor=command.actor
+        )
         return {}
 
     def _require(self) -> Restore:

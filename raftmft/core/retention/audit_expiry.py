@@ -46,8 +46,12 @@ class Due(NamedTuple):
 
     def oldest_packs(self, db: sqlite3.Connection) -> list[packs.Pack]:
         """Returns up to MAX_PACKS packs from the beginning of the log that have only such records."""
-        return list(takewhile(lambda pack: pack.last < self.before and pack.last_ms <= self.through_ms,
-                              packs.listed(db, limit=MAX_PACKS)))
+        return list(
+            takewhile(
+                lambda pack: pack.last < self.before and pack.last_ms <= self.through_ms,
+                packs.listed(db, limit=MAX_PACKS),
+            )
+        )
 
 
 def is_shorter(period_s: int, before_s: int) -> bool:
@@ -87,8 +91,9 @@ class AuditExpiry:
             return Due(), f"the legal hold {holds[0][0]} is in place"
         if clock_ms < approval.clock_ms + DELAY_MS:
             return Due(), "the period was set or shortened less than 24 hours ago"
-        if marks := self._rows("SELECT idx FROM audit_marks WHERE clock_ms <= ? ORDER BY clock_ms DESC LIMIT 1",
-                               clock_ms - period_ms):
+        if marks := self._rows(
+            "SELECT idx FROM audit_marks WHERE clock_ms <= ? ORDER BY clock_ms DESC LIMIT 1", clock_ms - period_ms
+        ):
             due = Due(marks[0][0])
         else:
             through_ms = min(clock_ms - approval.offset_ms, stamp_ms) - period_ms
@@ -127,9 +132,12 @@ class AuditExpiry:
             if not self._rows("SELECT 1 FROM audit_marks WHERE clock_ms > ? LIMIT 1", clock_ms - self.interval_ms):
                 self._rows("INSERT INTO audit_marks VALUES (?,?)", clock_ms, self._state.index)
             if self._approval().clock_ms + DELAY_MS <= clock_ms:  # until then, a longer period may be restored
-                self._rows("DELETE FROM audit_marks WHERE clock_ms IN (SELECT clock_ms FROM audit_marks WHERE "
-                           "clock_ms <= ? ORDER BY clock_ms DESC LIMIT ? OFFSET 1)",
-                           clock_ms - 1000 * self.period_s, MARKS_PER_PERIOD)
+                self._rows(
+                    "DELETE FROM audit_marks WHERE clock_ms IN (SELECT clock_ms FROM audit_marks WHERE "
+                    "clock_ms <= ? ORDER BY clock_ms DESC LIMIT ? OFFSET 1)",
+                    clock_ms - 1000 * self.period_s,
+                    MARKS_PER_PERIOD,
+                )
         return {}
 
     def _expire(self, command: AuditExpire) -> dict[str, Any]:
@@ -140,15 +148,26 @@ class AuditExpiry:
         tree, head = before.tree(), before.head
         for pack in expired:
             if (pack.start, pack.previous) != (tree.leaves, head):  # a removal must not legitimize a gap
-                raise Refuse(Code.CONFLICT, f"audit records before index {pack.first} are missing; see raftmft audit "
-                                            "verify")
+                raise Refuse(
+                    Code.CONFLICT, f"audit records before index {pack.first} are missing; see raftmft audit verify"
+                )
             tree.add_subtree(pack.records, pack.root)
             head = pack.head
-        summary = removed.Removed(tree.leaves, expired[-1].last, expired[-1].last_ms, (head + tree.peaks()).hex(),
-                                  self._state.index, command.carried)
+        summary = removed.Removed(
+            tree.leaves,
+            expired[-1].last,
+            expired[-1].last_ms,
+            (head + tree.peaks()).hex(),
+            self._state.index,
+            command.carried,
+        )
         for table in ("audit_packs", "audit_blooms"):
             self._rows(f"DELETE FROM {table} WHERE version <= ?", command.through)
         self._settings.put(removed.SETTING, json.dumps(summary))
-        self._audit.record(removed.KIND, target=summary.statement, digest=summary.hashes,
-                           outcome=f"older than {period_text(self.period_s)}, approved by {self._approval().keepers}")
+        self._audit.record(
+            removed.KIND,
+            target=summary.statement,
+            digest=summary.hashes,
+            outcome=f"older than {period_text(self.period_s)}, approved by {self._approval().keepers}",
+        )
         return {}

@@ -23,16 +23,19 @@ def choose(reader: sqlite3.Connection, tree: int, limit_bytes: int, clock_ms: in
     """Returns (version, size) for the trash to purge, in order. `clock_ms` is a time on the retention clock."""
     counted = "FROM kept WHERE tree = :tree AND gone_ms <= :now"
     values = {"tree": tree, "now": clock_ms}
-    shares = reader.execute(f"SELECT coalesce(author, maker), sum(size) {counted} AND size > 0 GROUP BY 1 "
-                            "ORDER BY 2 DESC, 1", values).fetchall()
+    shares = reader.execute(
+        f"SELECT coalesce(author, maker), sum(size) {counted} AND size > 0 GROUP BY 1 ORDER BY 2 DESC, 1", values
+    ).fetchall()
     excess = sum(size for _, size in shares) - limit_bytes
     chosen: list[tuple[int, int]] = []
     for author, share in shares:
         if share * len(shares) <= limit_bytes:
             break
         for version, size in reader.execute(
-                f"SELECT version, size {counted} AND file = 0 AND size > 0 AND coalesce(author, maker) = :author "
-                "ORDER BY gone_ms, version", values | {"author": author}):
+            f"SELECT version, size {counted} AND file = 0 AND size > 0 AND coalesce(author, maker) = :author "
+            "ORDER BY gone_ms, version",
+            values | {"author": author},
+        ):
             if excess <= 0 or len(chosen) == MAX_CHOSEN:
                 return chosen
             chosen.append((version, size))

@@ -43,8 +43,10 @@ class Expiry:
         policies = self._with_pins(self._policies.all(), now)
         self._gate.history.advance(policies, now)
         waits = sorted((self._due_ms(policy, now) - now, policy.tree) for policy in policies)
-        value = {"due": [tree for wait, tree in waits[: command.most] if wait <= 0],
-                 "wait_ms": max(0, waits[0][0]) if waits else TICK_MS}
+        value = {
+            "due": [tree for wait, tree in waits[: command.most] if wait <= 0],
+            "wait_ms": max(0, waits[0][0]) if waits else TICK_MS,
+        }
         if self._policies.is_level_7 and (full := [policy.tree for policy in policies if _excess(policy) > 0]):
             value["full"] = full
         return value
@@ -54,15 +56,21 @@ class Expiry:
         now = self._policies.clock_ms()
         policies = self._with_pins([*filter(None, map(self._policies.get, command.trees[:TREES_AT_ONCE]))], now)
         self._gate.history.advance(policies, now)
-        return {"waits": [[policy.tree, max(0, self._due_ms(policy, now) - now)] for policy in policies],
-                "full": [policy.tree for policy in policies if _excess(policy) > 0]}
+        return {
+            "waits": [[policy.tree, max(0, self._due_ms(policy, now) - now)] for policy in policies],
+            "full": [policy.tree for policy in policies if _excess(policy) > 0],
+        }
 
     def changed(self, old: Policy, new: Policy) -> None:
         """Starts the restorable period for existing files if the new policy deletes files sooner than the old one."""
         is_sooner = old.archive or not old.life_ms or new.life_ms < old.life_ms
         if self._policies.is_level_7 and new.life_ms and not new.archive and is_sooner:
-            self._rows("INSERT OR REPLACE INTO expiry_grace VALUES (?,?,?)",
-                       new.tree, self._state.index, self._policies.clock_ms() + RESTORABLE_MS)
+            self._rows(
+                "INSERT OR REPLACE INTO expiry_grace VALUES (?,?,?)",
+                new.tree,
+                self._state.index,
+                self._policies.clock_ms() + RESTORABLE_MS,
+            )
 
     def evict(self, command: TrashEvict) -> dict[str, Any]:
         """Purges trash early. The leader chose it from an earlier state (eviction.py), so it is checked again here."""
@@ -71,9 +79,17 @@ class Expiry:
         now = self._policies.clock_ms()
         excess = _excess(*self._with_pins([policy], now))
         for version in command.versions[:FILES_AT_ONCE]:
-            for path, size, digest in self._rows(
+            for path, size, digest in (
+                self._rows(
                     "SELECT path, size, digest FROM kept WHERE version = ? AND +tree = ? AND +file = 0 "
-                    "AND gone_ms <= ?", version, policy.tree, now) if excess > 0 else ():
+                    "AND gone_ms <= ?",
+                    version,
+                    policy.tree,
+                    now,
+                )
+                if excess > 0
+                else ()
+            ):
                 excess -= size
                 self._purge_one(policy, version, path, size, digest, is_early=True)
         return {}
@@ -81,21 +97,37 @@ class Expiry:
     def drop(self, command: KeptDrop) -> dict[str, Any]:
         """Removes the entry of lost content. Under a hold or write-once, even that entry is evidence and stays."""
         version, content = command.version, command.content
-        rows = self._rows("SELECT tree, path, time_ms, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
-                          version, content.size, content.ids)
+        rows = self._rows(
+            "SELECT tree, path, time_ms, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
+            version,
+            content.size,
+            content.ids,
+        )
         if not rows or (policy := self._policies.get(rows[0][0])) is None:
             raise Refuse(Code.NOT_FOUND, no_version(version))
         _, path, kept_ms, digest = rows[0]
         if policy.holds:
-            raise Protected(Code.CONFLICT, f"{policy.path} has a legal hold, so its versions and trash stay; see "
-                                           "raftmft hold list", policy.path + path)
+            raise Protected(
+                Code.CONFLICT,
+                f"{policy.path} has a legal hold, so its versions and trash stay; see raftmft hold list",
+                policy.path + path,
+            )
         if policy.write_once_s and self._state.now_ms - kept_ms < 1000 * policy.write_once_s:
-            raise Protected(Code.CONFLICT, f"{policy.path} is write-once, so this entry stays for that period; see "
-                                           "raftmft retention list", policy.path + path)
+            raise Protected(
+                Code.CONFLICT,
+                f"{policy.path} is write-once, so this entry stays for that period; see raftmft retention list",
+                policy.path + path,
+            )
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -content.size)
-        self._audit.record("retention", user=clipped(command.actor) or None, path=policy.path + path,
-                           size=content.size, digest=digest, outcome=f"dropped lost version {version}")
+        self._audit.record(
+            "retention",
+            user=clipped(command.actor) or None,
+            path=policy.path + path,
+            size=content.size,
+            digest=digest,
+            outcome=f"dropped lost version {version}",
+        )
         return {"path": policy.path + path}
 
     def step(self, command: RetentionStep) -> dict[str, Any]:
@@ -116,8 +148,12 @@ class Expiry:
         if policy.life_ms:
             has_storage = self._policies.storage_of(policy.tree)
             for file, since, turn in self._rows(
-                    "SELECT file, since_ms, turn_ms FROM ages WHERE tree = ? AND turn_ms <= ? ORDER BY turn_ms, file "
-                    "LIMIT ?", policy.tree, now - policy.life_ms, FILES_AT_ONCE):
+                "SELECT file, since_ms, turn_ms FROM ages WHERE tree = ? AND turn_ms <= ? ORDER BY turn_ms, file "
+                "LIMIT ?",
+                policy.tree,
+                now - policy.life_ms,
+                FILES_AT_ONCE,
+            ):
                 is_private = has_storage and self._gate.path_of(file)[:1] == STORAGE
                 if is_private or (policy.holds and self._gate.latest_hold(file)):
                     self._rows("UPDATE ages SET turn_ms = NULL WHERE file = ?", file)
@@ -134,28 +170,39 @@ class Expiry:
         """Returns the earliest time at which work can be due in the tree, including for files that are added later."""
         if policy.scanned is not None or _is_over(policy):
             return now
-        ((turn, gone),) = self._rows("SELECT (SELECT min(turn_ms) FROM ages WHERE tree = ?1), "
-                                     "(SELECT min(gone_ms) FROM kept WHERE tree = ?1 AND file = 0)", policy.tree)
+        ((turn, gone),) = self._rows(
+            "SELECT (SELECT min(turn_ms) FROM ages WHERE tree = ?1), "
+            "(SELECT min(gone_ms) FROM kept WHERE tree = ?1 AND file = 0)",
+            policy.tree,
+        )
         is_quiet = policy.default_trash_s and policy.terms == OFF and not policy.holds
-        times = [now + period for period in (QUIET_MS if is_quiet else TICK_MS, policy.life_ms, policy.trash_ms)
-                 if period]
+        times = [
+            now + period for period in (QUIET_MS if is_quiet else TICK_MS, policy.life_ms, policy.trash_ms) if period
+        ]
         if turn is not None and policy.life_ms:
             times.append(turn + policy.life_ms)
         if gone is not None and not policy.holds:
-            times.append(now if _excess(policy) > 0 and not self._policies.is_level_7 else
-                         gone + policy.kept_ms(gone))
+            times.append(now if _excess(policy) > 0 and not self._policies.is_level_7 else gone + policy.kept_ms(gone))
             if gone <= policy.former_until_ms:
                 times += [row[2] + policy.trash_ms for row in self._after_former_default(policy, 1)]
         if gone is not None and policy.trash_ms and self._policies.is_level_13:
-            times += [until for until, in self._rows(
-                "SELECT until_ms FROM protected_trash WHERE tree = ? ORDER BY until_ms LIMIT 1", policy.tree)]
+            times += [
+                until
+                for (until,) in self._rows(
+                    "SELECT until_ms FROM protected_trash WHERE tree = ? ORDER BY until_ms LIMIT 1", policy.tree
+                )
+            ]
         return min(times)
 
     def _end_protection(self, policy: Policy, now: int) -> None:
         """Turns files whose period has ended (`RetentionGate.protect`) into ordinary trash."""
         for version, deleted in self._rows(
-                "SELECT version, deleted_ms FROM protected_trash WHERE tree = ? AND until_ms <= ? "
-                "ORDER BY until_ms, version LIMIT ?", policy.tree, now, FILES_AT_ONCE):
+            "SELECT version, deleted_ms FROM protected_trash WHERE tree = ? AND until_ms <= ? "
+            "ORDER BY until_ms, version LIMIT ?",
+            policy.tree,
+            now,
+            FILES_AT_ONCE,
+        ):
             self._rows("UPDATE kept SET gone_ms = ? WHERE version = ?", deleted, version)
             self._rows("DELETE FROM protected_trash WHERE version = ?", version)
 
@@ -165,21 +212,36 @@ class Expiry:
         The age of a file from before the tree had a policy counts from its ctime, which clients cannot set and which is
         never earlier than the time of publishing.
         """
-        rows = self._rows("SELECT id, ctime, version FROM inodes WHERE uid = ? AND version > ? AND version > 0 "
-                          "AND nlink > 0 ORDER BY version LIMIT ?", policy.tree, policy.scanned, FILES_AT_ONCE)
+        rows = self._rows(
+            "SELECT id, ctime, version FROM inodes WHERE uid = ? AND version > ? AND version > 0 "
+            "AND nlink > 0 ORDER BY version LIMIT ?",
+            policy.tree,
+            policy.scanned,
+            FILES_AT_ONCE,
+        )
         for file, ctime, _ in rows:
-            self._rows("INSERT INTO ages (file, tree, since_ms, turn_ms) VALUES (?1,?2,?3,?3) "
-                       "ON CONFLICT (file) DO UPDATE SET turn_ms = since_ms",
-                       file, policy.tree, min(now, 1000 * (ctime + 1) + policy.offset_ms))
+            self._rows(
+                "INSERT INTO ages (file, tree, since_ms, turn_ms) VALUES (?1,?2,?3,?3) "
+                "ON CONFLICT (file) DO UPDATE SET turn_ms = since_ms",
+                file,
+                policy.tree,
+                min(now, 1000 * (ctime + 1) + policy.offset_ms),
+            )
             self._gate.trim(policy, file)
-        self._rows("UPDATE policies SET scanned = ? WHERE tree = ?",
-                   rows[-1][2] if len(rows) == FILES_AT_ONCE else None, policy.tree)
+        self._rows(
+            "UPDATE policies SET scanned = ? WHERE tree = ?",
+            rows[-1][2] if len(rows) == FILES_AT_ONCE else None,
+            policy.tree,
+        )
 
     def _purge(self, policy: Policy, now: int) -> None:
         excess = 0 if self._policies.is_level_7 else _excess(policy)
         for version, path, gone, size, digest in self._rows(
-                "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 "
-                "ORDER BY gone_ms, version LIMIT ?", policy.tree, FILES_AT_ONCE):
+            "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 "
+            "ORDER BY gone_ms, version LIMIT ?",
+            policy.tree,
+            FILES_AT_ONCE,
+        ):
             is_early = now < gone + policy.kept_ms(gone)
             if (is_early and excess <= 0) or (policy.former_trash_s and gone > policy.former_until_ms):
                 break
@@ -188,20 +250,34 @@ class Expiry:
         for version, path, gone, size, digest in self._after_former_default(policy, FILES_AT_ONCE):
             # Protected trash may turn out to be of the former default, once `_end_protection` has reached it.
             if now >= gone + policy.trash_ms and not self._rows(
-                    "SELECT 1 FROM protected_trash WHERE version = ?", version):
+                "SELECT 1 FROM protected_trash WHERE version = ?", version
+            ):
                 self._purge_one(policy, version, path, size, digest, is_early=False)
 
     def _after_former_default(self, policy: Policy, most: int) -> list[Any]:
         """Returns the oldest trash from after the default was shortened. It can be due before older trash."""
-        return self._rows("SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 AND "
-                          "gone_ms > ? ORDER BY gone_ms, version LIMIT ?", policy.tree, policy.former_until_ms,
-                          most) if policy.former_trash_s else []
+        return (
+            self._rows(
+                "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 AND "
+                "gone_ms > ? ORDER BY gone_ms, version LIMIT ?",
+                policy.tree,
+                policy.former_until_ms,
+                most,
+            )
+            if policy.former_trash_s
+            else []
+        )
 
     def _purge_one(self, policy: Policy, version: int, path: str, size: int, digest: str, *, is_early: bool) -> None:
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -size)
-        self._audit.record("retention", path=policy.path + path, size=size, digest=digest,
-                           outcome=f"purged version {version}{', for room' * is_early}")
+        self._audit.record(
+            "retention",
+            path=policy.path + path,
+            size=size,
+            digest=digest,
+            outcome=f"purged version {version}{', for room' * is_early}",
+        )
 
     def _try_expire(self, policy: Policy, file: int) -> str:
         """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
@@ -222,11 +298,18 @@ class Expiry:
         """Removes one name of an expired file. If the file has other names, it remains due."""
         ((parent, name, size, digest),) = self._rows(
             "SELECT parent, name, size, digest FROM dentries JOIN inodes ON id = inode WHERE inode = ? "
-            "ORDER BY parent, name LIMIT 1", file)
+            "ORDER BY parent, name LIMIT 1",
+            file,
+        )
         self._audit.record("retention", path=self._path(policy, file), size=size, digest=digest, outcome="expired")
-        is_restorable = self._policies.is_level_7 and bool(self._rows(
-            "SELECT 1 FROM expiry_grace JOIN ages USING (tree) JOIN inodes ON id = file "
-            "WHERE file = ? AND version < changed_at AND since_ms + ? <= until_ms", file, policy.life_ms))
+        is_restorable = self._policies.is_level_7 and bool(
+            self._rows(
+                "SELECT 1 FROM expiry_grace JOIN ages USING (tree) JOIN inodes ON id = file "
+                "WHERE file = ? AND version < changed_at AND since_ms + ? <= until_ms",
+                file,
+                policy.life_ms,
+            )
+        )
         self._namespace.unlink(parent, name, file, restorable=is_restorable)
         self._namespace.changed(parent)
 
@@ -238,12 +321,14 @@ class Expiry:
         pause = max(TICK_MS, min(turn - since, MAX_POSTPONE_MS))
         self._rows("UPDATE ages SET turn_ms = ? WHERE file = ?", turn + pause, file)
         if reason:
-            self._audit.record("retention", path=self._path(policy, file), target=policy.archive or None,
-                               outcome=f"put off: {reason}")
+            self._audit.record(
+                "retention", path=self._path(policy, file), target=policy.archive or None, outcome=f"put off: {reason}"
+            )
 
     def _forget(self, policy: Policy) -> None:
-        files = self._rows("SELECT file FROM ages WHERE tree = ? ORDER BY turn_ms, file LIMIT ?",
-                           policy.tree, FILES_AT_ONCE)
+        files = self._rows(
+            "SELECT file FROM ages WHERE tree = ? ORDER BY turn_ms, file LIMIT ?", policy.tree, FILES_AT_ONCE
+        )
         self._state.db.executemany("DELETE FROM ages WHERE file = ?", files)
         if len(files) < FILES_AT_ONCE:
             self._policies.remove(policy.tree)

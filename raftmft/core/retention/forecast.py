@@ -51,8 +51,10 @@ class Forecast:
                 undo = f"; raftmft file restore can undo that for {self.restorable_s // 3600} hours"
                 lines.append(f"{files} will expire immediately and be deleted{undo if self.restorable_s else ''}")
         if self.purged_files:
-            lines.append(f"{counted(self.purged_files, 'file')} ({size_text(self.purged_bytes)}) in the trash or kept "
-                         "as versions will be purged immediately and cannot be restored")
+            lines.append(
+                f"{counted(self.purged_files, 'file')} ({size_text(self.purged_bytes)}) in the trash or kept "
+                "as versions will be purged immediately and cannot be restored"
+            )
         return lines
 
 
@@ -63,32 +65,70 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     state = State(reader)
     settings = Settings(state)
     name = command.path.strip("/")
-    if settings.level < AUTOMATION or (row := reader.execute(
-            "SELECT uid FROM users WHERE name = ?1 UNION ALL SELECT id FROM folders WHERE ':' || name = ?1",
-            (name,)).fetchone()) is None:
+    if (
+        settings.level < AUTOMATION
+        or (
+            row := reader.execute(
+                "SELECT uid FROM users WHERE name = ?1 UNION ALL SELECT id FROM folders WHERE ':' || name = ?1", (name,)
+            ).fetchone()
+        )
+        is None
+    ):
         return Forecast()
     clock_ms, stamp_ms = reader.execute("SELECT clock_ms, stamp_ms FROM retention").fetchone()
     clock_ms += max(0, min(now_ms - stamp_ms, MAX_GAP_MS))
     policies = Policies(state, settings)
     old = policies.get(row[0]) or Policy(row[0], f"/{name}", clock_ms - now_ms)
     new = old.with_terms({term: value for term in OFF if (value := getattr(command, term)) is not None})
-    files, size = (0, 0) if not new.life_ms else reader.execute(
-        _EXPIRING, {"tree": new.tree, "offset": new.offset_ms, "oldest": clock_ms - new.life_ms,
-                    "storage": policies.storage_of(new.tree)}).fetchone()
-    purged = {} if new.holds else dict(reader.execute(
-        _PURGED, {"tree": new.tree, "versions": new.versions, "oldest": clock_ms - new.trash_ms,
-                  "former_until": new.former_until_ms, "former_oldest": clock_ms - 1000 * new.former_trash_s}))
+    files, size = (
+        (0, 0)
+        if not new.life_ms
+        else reader.execute(
+            _EXPIRING,
+            {
+                "tree": new.tree,
+                "offset": new.offset_ms,
+                "oldest": clock_ms - new.life_ms,
+                "storage": policies.storage_of(new.tree),
+            },
+        ).fetchone()
+    )
+    purged = (
+        {}
+        if new.holds
+        else dict(
+            reader.execute(
+                _PURGED,
+                {
+                    "tree": new.tree,
+                    "versions": new.versions,
+                    "oldest": clock_ms - new.trash_ms,
+                    "former_until": new.former_until_ms,
+                    "former_oldest": clock_ms - 1000 * new.former_trash_s,
+                },
+            )
+        )
+    )
     if not new.holds and 0 < new.limit_bytes < new.kept_bytes - sum(purged.values()):
-        purged |= (eviction.choose(reader, new.tree, new.limit_bytes, clock_ms) if settings.level >= SAFE_TRASH else
-                   _oldest(reader, new))
-    return Forecast(files, size, bool(new.archive and new.expire_s), len(purged), sum(purged.values()),
-                    RESTORABLE_MS // 1000 if settings.level >= SAFE_TRASH else 0)
+        purged |= (
+            eviction.choose(reader, new.tree, new.limit_bytes, clock_ms)
+            if settings.level >= SAFE_TRASH
+            else _oldest(reader, new)
+        )
+    return Forecast(
+        files,
+        size,
+        bool(new.archive and new.expire_s),
+        len(purged),
+        sum(purged.values()),
+        RESTORABLE_MS // 1000 if settings.level >= SAFE_TRASH else 0,
+    )
 
 
 def _oldest(reader: sqlite3.Connection, policy: Policy) -> list[tuple[int, int]]:
-    """Returns (version, size) for the oldest trash in excess of the size limit, which is purged below feature level 7.
-    """
+    """Returns (version, size) for the oldest trash in excess of the size limit, which is purged below feature level 7."""
     return reader.execute(
         "SELECT version, size FROM (SELECT version, size, sum(size) OVER (ORDER BY gone_ms, version) - size AS before "
         "FROM kept WHERE tree = ? AND file = 0) WHERE before < ?",
-        (policy.tree, policy.kept_bytes - policy.limit_bytes)).fetchall()
+        (policy.tree, policy.kept_bytes - policy.limit_bytes),
+    ).fetchall()

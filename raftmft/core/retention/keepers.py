@@ -35,8 +35,9 @@ class Keepers:
 
     def requests(self) -> list[tuple[int, str, str, int]]:
         """Returns (ID, description, keeper, time in ms) for each request that is waiting for a second keeper."""
-        return self._rows("SELECT id, what, keeper, time_ms FROM keeper_requests, retention WHERE until_ms > clock_ms "
-                          "ORDER BY id")
+        return self._rows(
+            "SELECT id, what, keeper, time_ms FROM keeper_requests, retention WHERE until_ms > clock_ms ORDER BY id"
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: KeepersSet) -> dict[str, Any]:
@@ -47,11 +48,17 @@ class Keepers:
         proofs, people = {name: self._proof(name) for name in names}, dict[str, str]()
         for name, proof in proofs.items():
             if not proof:
-                raise Refuse(Code.NOT_FOUND, f"{clipped(name, 80)} cannot be a keeper: give an enabled account that "
-                                             "has signed in, or token:NAME, of the role admin; see raftmft admin list")
+                raise Refuse(
+                    Code.NOT_FOUND,
+                    f"{clipped(name, 80)} cannot be a keeper: give an enabled account that "
+                    "has signed in, or token:NAME, of the role admin; see raftmft admin list",
+                )
             if (other := people.setdefault(self._person(name), name)) != name:
-                raise Refuse(Code.CONFLICT, f"{other} and {name} are one person, since who makes a token knows it; "
-                                            "have each keeper make their own")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"{other} and {name} are one person, since who makes a token knows it; "
+                    "have each keeper make their own",
+                )
         what = f"retention keepers {' '.join(names)}"
         if not self._rows("SELECT 1 FROM policies WHERE holds OR write_once_s LIMIT 1"):
             self._audit.admin(what, actor=command.actor)
@@ -73,8 +80,11 @@ class Keepers:
     def require(self) -> None:
         """Raises Refuse unless there are at least two valid keepers, who could later release a new protection."""
         if sum(self.all().values()) < 2:
-            raise Refuse(Code.CONFLICT, "only two keepers could ever lift this, and there are fewer: first run raftmft "
-                                        "retention keepers NAME NAME")
+            raise Refuse(
+                Code.CONFLICT,
+                "only two keepers could ever lift this, and there are fewer: first run raftmft "
+                "retention keepers NAME NAME",
+            )
 
     def agree(self, subject: str, what: str, actor: str, proofs: str = "") -> bool:
         """Returns True if another keeper has already requested exactly this change.
@@ -84,16 +94,33 @@ class Keepers:
         """
         keepers, name, now = self.all(), name_of(actor), self._policies.clock_ms()
         if not keepers.get(name):
-            raise Protected(Code.PERMISSION, f"{what}: this takes two keepers, and {clipped(actor)} is none; see "
-                                             "raftmft retention keepers")
-        asked = self._rows("SELECT keeper FROM keeper_requests WHERE subject = ? AND what = ? AND proofs = ? AND "
-                           "keeper <> ? AND until_ms > ?", subject, what, proofs, name, now)
+            raise Protected(
+                Code.PERMISSION,
+                f"{what}: this takes two keepers, and {clipped(actor)} is none; see raftmft retention keepers",
+            )
+        asked = self._rows(
+            "SELECT keeper FROM keeper_requests WHERE subject = ? AND what = ? AND proofs = ? AND "
+            "keeper <> ? AND until_ms > ?",
+            subject,
+            what,
+            proofs,
+            name,
+            now,
+        )
         self.forget(subject)
         if asked and keepers.get(asked[0][0]):
             self._audit.admin(f"{what}, as {asked[0][0]} requested", actor=actor)
             return True
-        self._rows("INSERT INTO keeper_requests VALUES (?,?,?,?,?,?,?)",
-                   self._state.index, subject, what, proofs, name, self._state.now_ms, now + REQUEST_LIMIT_MS)
+        self._rows(
+            "INSERT INTO keeper_requests VALUES (?,?,?,?,?,?,?)",
+            self._state.index,
+            subject,
+            what,
+            proofs,
+            name,
+            self._state.now_ms,
+            now + REQUEST_LIMIT_MS,
+        )
         self._audit.admin(f"requested: {what}", actor=actor)
         return False
 
@@ -102,8 +129,11 @@ class Keepers:
         self._rows("DELETE FROM keeper_requests WHERE subject = ?", subject)
 
     def _proof(self, name: str) -> str:
-        query = ("SELECT token_hash FROM admin_tokens WHERE" if name.startswith(TOKEN)
-                 else "SELECT password_hash || subject FROM admins WHERE enabled AND")
+        query = (
+            "SELECT token_hash FROM admin_tokens WHERE"
+            if name.startswith(TOKEN)
+            else "SELECT password_hash || subject FROM admins WHERE enabled AND"
+        )
         rows = self._rows(f"{query} name = ? AND role = 'admin'", name.removeprefix(TOKEN))
         return hashlib.sha256(rows[0][0].encode()).hexdigest() if rows and rows[0][0] else ""
 
@@ -112,9 +142,9 @@ class Keepers:
         seen = []
         while name.startswith(TOKEN) and name not in seen:
             seen.append(name)
-            for maker, in self._rows("SELECT added_by FROM admin_tokens WHERE name = ?", name.removeprefix(TOKEN)):
+            for (maker,) in self._rows("SELECT added_by FROM admin_tokens WHERE name = ?", name.removeprefix(TOKEN)):
                 name = name_of(maker) or name
-        return min(seen[seen.index(name):]) if name in seen else name
+        return min(seen[seen.index(name) :]) if name in seen else name
 
 
 def name_of(actor: str) -> str:

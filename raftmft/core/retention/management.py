@@ -32,8 +32,15 @@ _IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR 
 class Retention:
     """The components of retention, and the handlers of all its commands."""
 
-    def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
-                 uploads: Uploads, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        browser: FileBrowser,
+        partials: Partials,
+        uploads: Uploads,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._namespace, self._locate, self._audit = state, namespace, browser.locate, audit
         self.policies = namespace.gate.policies
         self._rows = self.policies.rows
@@ -41,10 +48,18 @@ class Retention:
         self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
         self._expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
         self.handlers: Handlers = {
-            c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
-            c.RetentionCheck: expiry.check, c.HoldAdd: self._hold, c.HoldRelease: self._release,
-            c.KeepersSet: self.keepers.set, c.RequestCancel: self.keepers.cancel,
-            c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict, c.KeptDrop: expiry.drop}
+            c.RetentionSet: self._set,
+            c.RetentionTick: expiry.tick,
+            c.RetentionStep: expiry.step,
+            c.RetentionCheck: expiry.check,
+            c.HoldAdd: self._hold,
+            c.HoldRelease: self._release,
+            c.KeepersSet: self.keepers.set,
+            c.RequestCancel: self.keepers.cancel,
+            c.FileRestore: self.trash_store.restore,
+            c.TrashEvict: expiry.evict,
+            c.KeptDrop: expiry.drop,
+        }
 
     def is_in_use(self) -> bool:
         """Returns whether any tree has a policy."""
@@ -56,8 +71,9 @@ class Retention:
 
     def overdue(self) -> dict[int, int]:
         """Returns, for each tree that has any, the number of files whose expiry has been postponed."""
-        return dict(self._rows("SELECT tree, count(*) FROM ages INDEXED BY ages_put_off WHERE turn_ms > since_ms "
-                               "GROUP BY tree"))
+        return dict(
+            self._rows("SELECT tree, count(*) FROM ages INDEXED BY ages_put_off WHERE turn_ms > since_ms GROUP BY tree")
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _set(self, command: c.RetentionSet) -> dict[str, Any]:
@@ -69,9 +85,16 @@ class Retention:
             given["archive"] = ""
         new = old.with_terms(given)._replace(scanned=0)
         _check(new)
-        what = f"retention remove {new.path}" if new.terms == OFF else f"retention set {new.path}: " + "; ".join(
-            f"{term[:-2]}={period_text(value)}" if term.endswith("_s") else f"{term}={value}"
-            for term, value in new.terms.items() if value != old.terms[term] or value)
+        what = (
+            f"retention remove {new.path}"
+            if new.terms == OFF
+            else f"retention set {new.path}: "
+            + "; ".join(
+                f"{term[:-2]}={period_text(value)}" if term.endswith("_s") else f"{term}={value}"
+                for term, value in new.terms.items()
+                if value != old.terms[term] or value
+            )
+        )
         if new.write_once_s > old.write_once_s:
             self.keepers.require()
         if new.write_once_s >= old.write_once_s:
@@ -102,8 +125,17 @@ class Retention:
         self.keepers.require()
         policy = self._policy(tree, view.uid)
         self.policies.put(policy._replace(holds=policy.holds + 1))
-        self._rows("INSERT INTO holds VALUES (?,?,?,?,?,?,?,?)", self._state.index, name, view.uid, resolved.inode,
-                   path, reason, clipped(command.actor), self._state.now_ms)
+        self._rows(
+            "INSERT INTO holds VALUES (?,?,?,?,?,?,?,?)",
+            self._state.index,
+            name,
+            view.uid,
+            resolved.inode,
+            path,
+            reason,
+            clipped(command.actor),
+            self._state.now_ms,
+        )
         self._audit.admin(f"hold add {name} {path}{reason and ': '}{reason}", actor=command.actor)
         return {}
 

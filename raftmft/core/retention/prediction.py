@@ -13,7 +13,13 @@ def predict_protection(gate: RetentionGate, tree: int, inode: int, *, is_directo
         return
     if policy.holds and gate.latest_hold(inode):
         raise Refuse(Code.PERMISSION, HELD)
-    if policy.write_once_s and not is_directory and not gate.policies.rows(
+    if (
+        policy.write_once_s
+        and not is_directory
+        and not gate.policies.rows(
             "SELECT 1 FROM ages, retention WHERE file = ? AND clock_ms - since_ms >= ?",
-            inode, 1000 * policy.write_once_s):
+            inode,
+            1000 * policy.write_once_s,
+        )
+    ):
         raise Refuse(Code.PERMISSION, WRITTEN)

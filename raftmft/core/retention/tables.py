@@ -78,7 +78,8 @@ def is_stale_history(row: str) -> str:
     """Returns an SQL condition that is true if a row of `histories` has ended, or has rows that it does not cover."""
     return f"{row}.since_ms IS NULL OR " + " OR ".join(
         f"EXISTS (SELECT 1 FROM {table} WHERE tree = {row}.tree AND time_ms <= {row}.since_ms)"
-        for table in ("past_names", "past_inodes"))
+        for table in ("past_names", "past_inodes")
+    )
 
 
 _LEVEL_13 = (
@@ -108,21 +109,33 @@ _DEFAULT_TRASH = (
 )
 
 LAYOUTS = {
-    AUTOMATION: Layout(_LEVEL_5, [
-        Table("retention", "clock_ms", 1, is_configuration=False, is_rehearsed=True),
-        Table("policies", "tree", 2, is_configuration=True, is_rehearsed=True),
-        Table("ages", "file", 3, is_configuration=False, is_rehearsed=False),
-        Table("kept", "version", 4, is_configuration=False, is_rehearsed=True),
-        Table("holds", "id", 5, is_configuration=True, is_rehearsed=True),
-        Table("keepers", "name", 6, is_configuration=True, is_rehearsed=True),
-        Table("keeper_requests", "id", 7, is_configuration=False, is_rehearsed=True)]),
+    AUTOMATION: Layout(
+        _LEVEL_5,
+        [
+            Table("retention", "clock_ms", 1, is_configuration=False, is_rehearsed=True),
+            Table("policies", "tree", 2, is_configuration=True, is_rehearsed=True),
+            Table("ages", "file", 3, is_configuration=False, is_rehearsed=False),
+            Table("kept", "version", 4, is_configuration=False, is_rehearsed=True),
+            Table("holds", "id", 5, is_configuration=True, is_rehearsed=True),
+            Table("keepers", "name", 6, is_configuration=True, is_rehearsed=True),
+            Table("keeper_requests", "id", 7, is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     SAFE_TRASH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3, is_configuration=False, is_rehearsed=True)]),
-    FULL_BACKUPS: Layout(_LEVEL_9, [
-        Table("histories", "tree", is_configuration=False, is_rehearsed=True),
-        Table("past_names", "tree, parent, name, time_ms", is_configuration=False, is_rehearsed=False),
-        Table("past_inodes", "tree, inode, time_ms", is_configuration=False, is_rehearsed=False)]),
-    RELEASE_0_4: Layout(_LEVEL_13, [
-        Table("protected_trash", "version", is_configuration=False, is_rehearsed=False),
-        Table("stale_histories", "tree", is_configuration=False, is_rehearsed=True)]),
+    FULL_BACKUPS: Layout(
+        _LEVEL_9,
+        [
+            Table("histories", "tree", is_configuration=False, is_rehearsed=True),
+            Table("past_names", "tree, parent, name, time_ms", is_configuration=False, is_rehearsed=False),
+            Table("past_inodes", "tree, inode, time_ms", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    RELEASE_0_4: Layout(
+        _LEVEL_13,
+        [
+            Table("protected_trash", "version", is_configuration=False, is_rehearsed=False),
+            Table("stale_histories", "tree", is_configuration=False, is_rehearsed=True),
+        ],
+    ),
     RELEASE_0_5: Layout(_DEFAULT_TRASH, []),
 }

@@ -40,14 +40,22 @@ def recall_of(namespace: Namespace, version: int) -> tuple[str, str] | None:
 class TrashStore:
     """Lists, restores and archives files. It never follows symbolic links, with which a user could redirect a file."""
 
-    def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
-                 uploads: Uploads, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        browser: FileBrowser,
+        partials: Partials,
+        uploads: Uploads,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._namespace, self._locate, self._partials = state, namespace, browser.locate, partials
         self._uploads, self._audit, self._policies = uploads, audit, namespace.gate.policies
         self._rows, self._admission = self._policies.rows, Admission(state, namespace)
 
-    def kept(self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "",
-             offset: int = 0) -> list[dict[str, Any]] | Rejection:
+    def kept(
+        self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "", offset: int = 0
+    ) -> list[dict[str, Any]] | Rejection:
         """Lists the kept content of one file or, with `trash`, the trash at and below a path, ordered by version.
 
         `contains` selects items by their path, and `sort` is a key of ORDERS. In each item, "replaced" is True if
@@ -58,15 +66,29 @@ class TrashStore:
         except Refuse as refusal:
             return refusal.rejection
         below = path_text(names).rstrip("/") + "/"
-        which, values = (("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (view.uid, below)) if trash
-                         else self._of_file(view, names))
-        rows = [dict(zip(_SHOWN, row, strict=True)) for row in self._rows(
-            f"SELECT {', '.join(_SHOWN)} FROM kept WHERE {which} AND version > ? AND instr(lower(path), lower(?)) "
-            f"{order_by(sort, ORDERS, 'version')} LIMIT ? OFFSET ?", *values, after, contains, limit, offset)]
+        which, values = (
+            ("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (view.uid, below))
+            if trash
+            else self._of_file(view, names)
+        )
+        rows = [
+            dict(zip(_SHOWN, row, strict=True))
+            for row in self._rows(
+                f"SELECT {', '.join(_SHOWN)} FROM kept WHERE {which} AND version > ? AND instr(lower(path), lower(?)) "
+                f"{order_by(sort, ORDERS, 'version')} LIMIT ? OFFSET ?",
+                *values,
+                after,
+                contains,
+                limit,
+                offset,
+            )
+        ]
         for row in rows:
             row["removed_by"], row["reason"] = recall_of(self._namespace, row["version"]) or (None, "")
-        return [{**row, "path": tree + row["path"],
-                 "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))} for row in rows]
+        return [
+            {**row, "path": tree + row["path"], "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))}
+            for row in rows
+        ]
 
     def content_of(self, version: int) -> Manifest | None:
         """Returns the content of a version or trash entry, or None if there is none with this number."""
@@ -86,11 +108,18 @@ class TrashStore:
         namespace = self._namespace
         tree, view, names = self._locate(command.path)
         source, (which, values) = tree + path_text(names), self._of_file(view, names)
-        rows = self._rows(f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
-                          "? IN (0, version) ORDER BY at DESC, version DESC LIMIT 1", *values, command.version)
+        rows = self._rows(
+            f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
+            "? IN (0, version) ORDER BY at DESC, version DESC LIMIT 1",
+            *values,
+            command.version,
+        )
         if not rows:
-            raise Refuse(Code.NOT_FOUND, f"no {'such ' * bool(command.version)}version of {clipped(source)} is kept; "
-                                         "see raftmft file versions and raftmft file trash")
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"no {'such ' * bool(command.version)}version of {clipped(source)} is kept; "
+                "see raftmft file versions and raftmft file trash",
+            )
         version, maker, mode, mtime, size, depth, ids, digest = rows[0]
         tree, view, names = self._locate(command.to or command.path)
         namespace.profiles.check_not_private(tree + path_text(names))
@@ -102,16 +131,34 @@ class TrashStore:
             if not command.overwrite:
                 raise Refuse(Code.EXISTS, f"{clipped(target)} exists; give --overwrite, or another path by --to")
             namespace.unlink(parent, names[-1], there[0])
-        file = self._admission.store(Version(Source(origins.KEPT_VERSION), view.uid, names[-1],
-                                             Manifest(size, depth, ids), digest, maker, mode, mtime=mtime))
+        file = self._admission.store(
+            Version(
+                Source(origins.KEPT_VERSION),
+                view.uid,
+                names[-1],
+                Manifest(size, depth, ids),
+                digest,
+                maker,
+                mode,
+                mtime=mtime,
+            )
+        )
         self.put_name(parent, names[-1], file)
         # Restart the trash period, because a repair in progress knows the content only by its old version.
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
         if self._policies.is_level_13:
-            self._rows("UPDATE protected_trash SET deleted_ms = ? WHERE version = ?",
-                       self._policies.clock_ms(), version)
-        self._audit.record("retention", user=clipped(command.actor) or None, path=source, target=target, size=size,
-                           digest=digest, outcome=f"restored version {version}")
+            self._rows(
+                "UPDATE protected_trash SET deleted_ms = ? WHERE version = ?", self._policies.clock_ms(), version
+            )
+        self._audit.record(
+            "retention",
+            user=clipped(command.actor) or None,
+            path=source,
+            target=target,
+            size=size,
+            digest=digest,
+            outcome=f"restored version {version}",
+        )
         return {"path": target, "version": version}
 
     def archive(self, policy: Policy, file: int) -> None:
@@ -120,7 +167,8 @@ class TrashStore:
         """
         namespace = self._namespace
         ((version, maker, size, digest, count),) = self._rows(
-            "SELECT version, gid, size, digest, nlink FROM inodes WHERE id = ?", file)
+            "SELECT version, gid, size, digest, nlink FROM inodes WHERE id = ?", file
+        )
         if count > MAX_ARCHIVED_NAMES:
             raise Refuse(Code.LIMIT, f"it has more than {MAX_ARCHIVED_NAMES} names; remove some")
         tree, view, _ = self._locate(policy.archive)
@@ -133,17 +181,29 @@ class TrashStore:
         for parent, name in places:
             path, suffix = (*namespace.gate.path_of(parent), name), b".%d" % version
             directory = self._make_parent(view, path, maker)
-            free = [one for one in (name, name[: MAX_NAME_BYTES - len(suffix)] + suffix)
-                    if namespace.lookup(directory, one) is None]
+            free = [
+                one
+                for one in (name, name[: MAX_NAME_BYTES - len(suffix)] + suffix)
+                if namespace.lookup(directory, one) is None
+            ]
             if not free:
                 raise Refuse(Code.EXISTS, "its name is taken in the archive")
             self.put_name(directory, free[0], file)
-            self._audit.record("retention", path=policy.path + path_text(path), size=size, digest=digest,
-                               target=tree + path_text((*path[:-1], free[0])), outcome="archived")
+            self._audit.record(
+                "retention",
+                path=policy.path + path_text(path),
+                size=size,
+                digest=digest,
+                target=tree + path_text((*path[:-1], free[0])),
+                outcome="archived",
+            )
 
     def _of_file(self, view: View, names: Path) -> tuple[str, tuple[Any, ...]]:
-        return ("version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
-                "WHERE file = ? AND file > 0)", (view.uid, path_text(names), self.inode_at(view, names)))
+        return (
+            "version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
+            "WHERE file = ? AND file > 0)",
+            (view.uid, path_text(names), self.inode_at(view, names)),
+        )
 
     def _make_parent(self, view: View, path: Path, maker: int) -> int:
         """Returns the parent directory of a path, after creating it if necessary."""

@@ -37,11 +37,15 @@ MAX_SCANNED = 1000
 MAX_PAGE_ITEMS = 100
 MAX_LISTED_VERSIONS = 200
 _START: Position = (1 << 62, 0)
-_TRASH = ("SELECT gone_ms, version, tree, path FROM kept WHERE tree = ? AND file = 0 AND (gone_ms, version) < (?, ?) "
-          "{} ORDER BY gone_ms DESC, version DESC LIMIT ?")
+_TRASH = (
+    "SELECT gone_ms, version, tree, path FROM kept WHERE tree = ? AND file = 0 AND (gone_ms, version) < (?, ?) "
+    "{} ORDER BY gone_ms DESC, version DESC LIMIT ?"
+)
 _UNPROTECTED = _TRASH.format("AND NOT EXISTS (SELECT 1 FROM protected_trash p WHERE p.version = kept.version)")
-_PROTECTED = ("SELECT deleted_ms, p.version, p.tree, path FROM protected_trash p JOIN kept USING (version) WHERE "
-              "p.tree = ? AND (deleted_ms, p.version) < (?, ?) ORDER BY deleted_ms DESC, p.version DESC LIMIT ?")
+_PROTECTED = (
+    "SELECT deleted_ms, p.version, p.tree, path FROM protected_trash p JOIN kept USING (version) WHERE "
+    "p.tree = ? AND (deleted_ms, p.version) < (?, ?) ORDER BY deleted_ms DESC, p.version DESC LIMIT ?"
+)
 
 
 class UserTrash:
@@ -80,13 +84,19 @@ class UserTrash:
         if view.is_private(resolved.path):
             is_kept = not self._policies.skips_trash(mount.tree, path_text(resolved.path))
             return RetentionTerms(policy.trash_ms // 1000, bool(policy.limit_bytes)) if is_kept else RetentionTerms()
-        below = [rule for rule in view.rules.values() if rule.mount == mount and rule.rights & DELETE
-                 and rule.path[: len(resolved.path)] == resolved.path]
+        below = [
+            rule
+            for rule in view.rules.values()
+            if rule.mount == mount and rule.rights & DELETE and rule.path[: len(resolved.path)] == resolved.path
+        ]
         needed = LIST | READ | WRITE | (MKDIR if resolved.kind == DIRECTORY else 0)
         has_rights = not who.read_only and all(rule.rights & needed == needed for rule in (resolved.rule, *below))
-        return RetentionTerms(policy.trash_ms // 1000, has_size_limit=bool(policy.limit_bytes),
-                              can_restore=has_rights and bool(policy.trash_ms),
-                              has_versions=bool(policy.trash_ms or policy.kept_files))
+        return RetentionTerms(
+            policy.trash_ms // 1000,
+            has_size_limit=bool(policy.limit_bytes),
+            can_restore=has_rights and bool(policy.trash_ms),
+            has_versions=bool(policy.trash_ms or policy.kept_files),
+        )
 
     def _page(self, view: View, after: Position | None, limit: int) -> tuple[list[KeptItem], Position | None]:
         trees = sorted(tree for tree in {mount.tree for mount in view.mounts.values()} if self._policies.get(tree))
@@ -110,15 +120,24 @@ class UserTrash:
         rows = self._rows(
             "SELECT at, version, tree, path FROM (SELECT * FROM kept WHERE tree = ?1 AND path = ?2 AND +file = 0 "
             "ORDER BY at DESC LIMIT ?4) UNION SELECT at, version, tree, path FROM kept WHERE file = ?3 AND file > 0 "
-            "ORDER BY 1 DESC, 2 DESC LIMIT ?4", mount.tree, inside, resolved.inode, MAX_LISTED_VERSIONS)
-        return [self._item(view, version, resolved.path) for _, version, tree, text in rows
-                if self._visible(view, tree, text) is not None and not recall_of(self._namespace, version)]
+            "ORDER BY 1 DESC, 2 DESC LIMIT ?4",
+            mount.tree,
+            inside,
+            resolved.inode,
+            MAX_LISTED_VERSIONS,
+        )
+        return [
+            self._item(view, version, resolved.path)
+            for _, version, tree, text in rows
+            if self._visible(view, tree, text) is not None and not recall_of(self._namespace, version)
+        ]
 
     def find(self, session: int, version: int) -> KeptContent:
         """Returns kept content. The refusal is the same whether it does not exist or the user may not see it."""
         view = self._view(session)
         for tree, text, file, mode, mtime, digest, *content in self._rows(
-                "SELECT tree, path, file, mode, mtime, digest, size, depth, ids FROM kept WHERE version = ?", version):
+            "SELECT tree, path, file, mode, mtime, digest, size, depth, ids FROM kept WHERE version = ?", version
+        ):
             path = self._visible(view, tree, text)
             if path is not None and file:
                 path = self._visible(view, tree, path_text(self._namespace.gate.path_of(file)))
@@ -134,10 +153,18 @@ class UserTrash:
         if kept.content != command.content:
             raise Refuse(Code.CONFLICT, "the kept version has changed meanwhile; try again")
         self._uploads.add_source(upload.id, 0, self._state.index, kept.content)
-        self._audit.record("copy", user=who.user, path=path_text(kept.path), member=who.member, address=who.address,
-                           target=self._namespace.place(who.user, upload.parent, upload.name).text,
-                           session=who.session, size=kept.content.size, digest=kept.digest,
-                           outcome=f"ok, to restore version {command.version}")
+        self._audit.record(
+            "copy",
+            user=who.user,
+            path=path_text(kept.path),
+            member=who.member,
+            address=who.address,
+            target=self._namespace.place(who.user, upload.parent, upload.name).text,
+            session=who.session,
+            size=kept.content.size,
+            digest=kept.digest,
+            outcome=f"ok, to restore version {command.version}",
+        )
         return {}
 
     # --- helpers -------------------------------------------------------------------------------------------------
@@ -149,10 +176,16 @@ class UserTrash:
         if not self._policies.is_level_13:
             return self._in_pages(_TRASH.format(""), tree, after)
         # Protected trash has a `gone_ms` in the future. Beginning at the latest other one avoids reading all of it.
-        ((latest_ms,),) = self._rows("SELECT clock_ms + ? * EXISTS (SELECT 1 FROM expiry_grace WHERE tree = ?) "
-                                     "FROM retention", RESTORABLE_MS, tree)
-        return heapq.merge(self._in_pages(_UNPROTECTED, tree, min(after, (latest_ms + 1, 0))),
-                           self._in_pages(_PROTECTED, tree, after), reverse=True)
+        ((latest_ms,),) = self._rows(
+            "SELECT clock_ms + ? * EXISTS (SELECT 1 FROM expiry_grace WHERE tree = ?) FROM retention",
+            RESTORABLE_MS,
+            tree,
+        )
+        return heapq.merge(
+            self._in_pages(_UNPROTECTED, tree, min(after, (latest_ms + 1, 0))),
+            self._in_pages(_PROTECTED, tree, after),
+            reverse=True,
+        )
 
     def _in_pages(self, query: str, tree: int, after: Position) -> Iterator[tuple[int, int, int, str]]:
         """Yields the rows of a query. It reads few rows at a time, because a view can have many trees."""
@@ -167,8 +200,16 @@ class UserTrash:
         raw = bytes_of(text)
         if root is None or len(raw) > MAX_PATH_BYTES:  # the beginning of a longer path was cut off
             return None
-        return next((path for path in view.paths(root, tuple(raw.split(b"/")[1:])) if not view.is_private(path)
-                     and view.rule(path).rights & (LIST | READ) == LIST | READ and path not in view.mounts), None)
+        return next(
+            (
+                path
+                for path in view.paths(root, tuple(raw.split(b"/")[1:]))
+                if not view.is_private(path)
+                and view.rule(path).rights & (LIST | READ) == LIST | READ
+                and path not in view.mounts
+            ),
+            None,
+        )
 
     def _inode_at(self, view: View, path: Path) -> int:
         try:
@@ -177,17 +218,27 @@ class UserTrash:
             return 0
 
     def _is_back(self, view: View, path: Path, version: int) -> bool:
-        return bool(self._rows("SELECT 1 FROM kept k JOIN inodes i USING (size, ids, mtime) WHERE k.version = ? AND "
-                               "i.id = ? AND i.kind = ?", version, self._inode_at(view, path), FILE))
+        return bool(
+            self._rows(
+                "SELECT 1 FROM kept k JOIN inodes i USING (size, ids, mtime) WHERE k.version = ? AND "
+                "i.id = ? AND i.kind = ?",
+                version,
+                self._inode_at(view, path),
+                FILE,
+            )
+        )
 
     def _item(self, view: View, version: int, path: Path) -> KeptItem:
         ((tree, file, size, mtime, time_ms, gone_ms, gone_at_ms),) = self._rows(
             "SELECT tree, file, size, mtime, time_ms, gone_ms, stamp_ms + gone_ms - clock_ms FROM kept, retention "
-            "WHERE version = ?", version)
+            "WHERE version = ?",
+            version,
+        )
         policy = self._policies.get(tree)
         expires_ms = None if file or policy is None else gone_at_ms + policy.kept_ms(gone_ms)
         if expires_ms is not None and self._policies.is_level_13:
-            for period_ms, in self._rows("SELECT until_ms - deleted_ms FROM protected_trash WHERE version = ?",
-                                         version):
+            for (period_ms,) in self._rows(
+                "SELECT until_ms - deleted_ms FROM protected_trash WHERE version = ?", version
+            ):
                 expires_ms = max(gone_at_ms, expires_ms - period_ms)
         return KeptItem(version, path, size, mtime, time_ms, expires_ms, bool(self._inode_at(view, path)))

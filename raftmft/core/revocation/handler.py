@@ -31,8 +31,9 @@ PASSWORD_IN_DIRECTORY = "the user's password is in an LDAP directory; change it 
 class Revocation:
     """Applies UserRevoke."""
 
-    def __init__(self, context: Context, identity: IdentityDomain, web_accounts: WebAccountsDomain,
-                 links: ShareLinkRegistry) -> None:
+    def __init__(
+        self, context: Context, identity: IdentityDomain, web_accounts: WebAccountsDomain, links: ShareLinkRegistry
+    ) -> None:
         self._audit, self._identity, self._web_accounts, self._links = context.audit, identity, web_accounts, links
         self.handlers: Handlers = {UserRevoke: identity.managers.guarded(self._revoke)}
 
@@ -55,8 +56,11 @@ class Revocation:
         links = self._links.revoke_all_of(user.uid, actor)
 
         password = "kept" if command.password_hash is None else "changed" if command.password_hash else "removed"
-        self._audit.admin(f"user revoke {user.name}: {counted(len(sessions), 'session')}, "
-                          f"{counted(len(keys), 'SSH key')}, {counted(len(api_keys), 'API key')}, "
-                          f"{counted(len(links), 'link')}; password {password}", actor=actor)
+        self._audit.admin(
+            f"user revoke {user.name}: {counted(len(sessions), 'session')}, "
+            f"{counted(len(keys), 'SSH key')}, {counted(len(api_keys), 'API key')}, "
+            f"{counted(len(links), 'link')}; password {password}",
+            actor=actor,
+        )
         lines = [with_limits(key.line, ",".join(key.sources) or None, key.expires_ms or None) for key in keys]
         return {"sessions": sessions, "keys": lines, "api_keys": api_keys, "links": links}

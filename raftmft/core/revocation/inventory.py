@@ -56,8 +56,15 @@ class Access:
 class AccessInventory:
     """Reads the `Access` of an account, at any feature level."""
 
-    def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, sign_ins: UserSignIns,
-                 tokens: PasswordTokens, links: ShareLinkRecords) -> None:
+    def __init__(
+        self,
+        context: Context,
+        profiles: Profiles,
+        identity: IdentityDomain,
+        sign_ins: UserSignIns,
+        tokens: PasswordTokens,
+        links: ShareLinkRecords,
+    ) -> None:
         self._state, self._settings, self._tokens = context.state, context.settings, tokens
         self._profiles, self._identity, self._sign_ins, self._links = profiles, identity, sign_ins, links
 
@@ -71,8 +78,11 @@ class AccessInventory:
         has_password, may_use_web = bool(user.password_hash) and not directory, profiles.allows_protocol(name, HTTPS)
         may_reset = has_password and may_use_web and self._tokens.is_reset_offered
         return Access(
-            sessions=self._count(f"sessions WHERE uid = ? AND method != '{PULL_METHOD}' AND NOT {IS_REVOKED} AND "
-                                 f"method NOT GLOB '{VISITOR_METHOD}*'", user.uid),
+            sessions=self._count(
+                f"sessions WHERE uid = ? AND method != '{PULL_METHOD}' AND NOT {IS_REVOKED} AND "
+                f"method NOT GLOB '{VISITOR_METHOD}*'",
+                user.uid,
+            ),
             sign_ins=self._sign_ins.count_of(user.uid, now_ms),
             ssh_keys=sum(not 0 < key.expires_ms <= now_ms for key in self._identity.users.keys(name)),
             api_keys=sum(not key.is_expired(now_ms) for key in self._identity.api_keys.of_user(name)),
@@ -84,9 +94,13 @@ class AccessInventory:
             user_cas=self._count("user_cas") if profiles.allows_protocol(name, SFTP) else 0,
             reset_mailbox=terms.get(EMAIL, "") if may_reset else "",
             has_single_sign_on=may_use_web and self._sign_ins.provider.get() is not None,
-            as2_partners=(self._count("as2_partners WHERE uid = ?", user.uid, level=RELEASE_0_5)
-                          if profiles.allows_protocol(name, AS2) else 0),
-            is_bound=bool(self._count("user_subjects WHERE uid = ?", user.uid, level=WEB_ACCESS)))
+            as2_partners=(
+                self._count("as2_partners WHERE uid = ?", user.uid, level=RELEASE_0_5)
+                if profiles.allows_protocol(name, AS2)
+                else 0
+            ),
+            is_bound=bool(self._count("user_subjects WHERE uid = ?", user.uid, level=WEB_ACCESS)),
+        )
 
     def _count(self, source: str, *values: object, level: int = BASELINE) -> int:
         if self._settings.level < level:

@@ -38,11 +38,22 @@ class Attempts:
         """Records an attempt at the event's current step. The event's file is the one that the step works on."""
         actions = self._registry.spec_of(event.version)["actions"]
         kind = actions[event.step]["line"].partition(" ")[0]
-        step = ActionStep(event.id, event.facts["index"], event.step + 1, len(actions), event.attempts + 1,
-                          clipped(ON_FAILURE * (event.version < 0) + (action or kind), MAX_ACTION_CHARS))
-        self._audit.record(ACTION, user=f"rule:{event.rule}", path=event.facts["file"] or None, target=step.text,
-                           member=event.member,
-                           outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text)
+        step = ActionStep(
+            event.id,
+            event.facts["index"],
+            event.step + 1,
+            len(actions),
+            event.attempts + 1,
+            clipped(ON_FAILURE * (event.version < 0) + (action or kind), MAX_ACTION_CHARS),
+        )
+        self._audit.record(
+            ACTION,
+            user=f"rule:{event.rule}",
+            path=event.facts["file"] or None,
+            target=step.text,
+            member=event.member,
+            outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text,
+        )
 
     def _retried(self, event: Event, command: EventRetry, state: str) -> None:
         if self._settings.level < EXPECTED_FILES:

@@ -41,8 +41,11 @@ class Backlog:
 
     def lost(self, since_ms: int) -> dict[str, int]:
         """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""
-        return self._counts("SELECT name, missed FROM rules JOIN rule_marks ON rule = name AND subject = 'full' "
-                            "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name", since_ms // TOLD_EVERY_MS)
+        return self._counts(
+            "SELECT name, missed FROM rules JOIN rule_marks ON rule = name AND subject = 'full' "
+            "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name",
+            since_ms // TOLD_EVERY_MS,
+        )
 
     def delayed(self, attempts: int, before_ms: int, held: Collection[str] = ()) -> tuple[Delayed, Delayed]:
         """Returns the waiting events that keep failing, and those that are overdue without having failed.
@@ -53,11 +56,16 @@ class Backlog:
         that await a confirmation have a time limit of their own.
         """
         columns = "destination, blocked" if held or self._rules.has_waits else "0, 0"
-        rows = self._state.db.execute(
-            "SELECT rule, id, attempts, error, json_extract(facts, '$.time') < ?, "
-            f"{columns} FROM events INDEXED BY events_by_state "
-            f"WHERE state = 'waiting' AND rule != ? AND {_HAS_STARTED} ORDER BY id LIMIT ?",
-            (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.may_have_work else []
+        rows = (
+            self._state.db.execute(
+                "SELECT rule, id, attempts, error, json_extract(facts, '$.time') < ?, "
+                f"{columns} FROM events INDEXED BY events_by_state "
+                f"WHERE state = 'waiting' AND rule != ? AND {_HAS_STARTED} ORDER BY id LIMIT ?",
+                (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1),
+            ).fetchall()
+            if self._rules.may_have_work
+            else []
+        )
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
         held_rules = {rule for rule, *_, destination, _ in rows if destination in held}

@@ -41,6 +41,7 @@ class BlockEvents:
 
         For a later block, the value has "fixed_size": the number of leading bytes that the upload must not change.
         """
+
         def begin(command: BeginUpload) -> dict[str, Any]:
             if (found := self._find(command.session, command.path)) is None:
                 return handler(command)
@@ -59,15 +60,20 @@ class BlockEvents:
                 if sent is not None and sent.uid == principal.uid and command.truncate and not refusal.cleanup:
                     refusal.cleanup = partial(self._blocks.finish, sent)  # so that a rule can free the name
                 raise
+
         return begin
 
     def registering(self, handler: Handler) -> Handler:
         """Wraps the handler of RegisterUpload or PublishStaged."""
+
         def register(command: RegisterUpload | PublishStaged) -> dict[str, Any]:
             if self._blocks.may_exist:
-                self._begin_file(session_of(self._state, command.session),
-                                 self._blocks.at(command.target.parent, command.target.name))
+                self._begin_file(
+                    session_of(self._state, command.session),
+                    self._blocks.at(command.target.parent, command.target.name),
+                )
             return handler(command)
+
         return register
 
     def _finish(self, command: FinishBlocks) -> dict[str, Any]:

@@ -36,7 +36,7 @@ def audit_records(name: str, before: Spec | None, after: Spec | None) -> list[st
         head, details = f"rule {'add' if before is None else 'remove'} {name}", _content(after or before or {})
     text = one_line("; ".join(details)).encode(errors="backslashreplace").decode()
     size = MAX_TEXT - len(head) - _PART_LABEL_CHARS
-    parts = [text[start:start + size] for start in range(0, len(text), size)]
+    parts = [text[start : start + size] for start in range(0, len(text), size)]
     if len(parts) == 1:
         return [f"{head}: {text}"]
     return [f"{head} (part {number} of {len(parts)}): {part}" for number, part in enumerate(parts, 1)]
@@ -48,26 +48,36 @@ def _content(spec: Spec) -> list[str]:
 
 
 def _actions(spec: Spec) -> list[tuple[str, Any]]:
-    return [("on failure: " * (at >= len(spec["actions"])) + _action(action), action)
-            for at, action in enumerate(all_actions(spec))]
+    return [
+        ("on failure: " * (at >= len(spec["actions"])) + _action(action), action)
+        for at, action in enumerate(all_actions(spec))
+    ]
 
 
 def _differences(before: Spec, after: Spec) -> list[str]:
-    found = [f"{field}: {_value(before.get(field))} -> {_value(after.get(field))}" for field in _fields(before, after)
-             if (before.get(field) or None) != (after.get(field) or None)]
+    found = [
+        f"{field}: {_value(before.get(field))} -> {_value(after.get(field))}"
+        for field in _fields(before, after)
+        if (before.get(field) or None) != (after.get(field) or None)
+    ]
     for step, (old, new) in enumerate(zip_longest(_actions(before), _actions(after), fillvalue=("none", None)), 1):
         if old == new:
             continue
         old_text, new_text = old[0], new[0]
-        found.append(f"action {step}: {old_text} -> {new_text}" if old_text != new_text else
-                     f"action {step}: {new_text} (only a secret or hidden value was replaced)")
+        found.append(
+            f"action {step}: {old_text} -> {new_text}"
+            if old_text != new_text
+            else f"action {step}: {new_text} (only a secret or hidden value was replaced)"
+        )
     return found
 
 
 def _fields(*specs: Spec) -> list[str]:
     """Returns the names of all fields except the actions, with the triggers first."""
-    return sorted({field for spec in specs for field in spec} - {"actions", "on_failure"},
-                  key=lambda field: (field != "on", field))
+    return sorted(
+        {field for spec in specs for field in spec} - {"actions", "on_failure"},
+        key=lambda field: (field != "on", field),
+    )
 
 
 def _value(value: Any) -> str:

@@ -40,32 +40,44 @@ def stored(db: sqlite3.Connection, version: int) -> Stored | None:
     row = db.execute(
         "SELECT version, uid, gid, mode, digest, size, depth, ids FROM inodes WHERE version = ?1 AND version > 0 AND "
         f"nlink > 0 UNION ALL SELECT iif({SYNTHETIC_VERSION}, at, version), tree, maker, mode, digest, size, depth, "
-        "ids FROM kept WHERE version = ?1", (version,)).fetchone()
+        "ids FROM kept WHERE version = ?1",
+        (version,),
+    ).fetchone()
     return Stored._make((version, *row[:5], Manifest(*row[5:]))) if row else None
 
 
 def columns_of(db: sqlite3.Connection, facts: Facts) -> tuple[Any, ...]:
     """Returns the columns from `file` to `ids` of a detached event. An empty file needs no stored content."""
     name = facts["file"].split("/")[1]
-    (tree,) = db.execute("SELECT id FROM folders WHERE name = ?" if facts["folder"] else
-                         "SELECT uid FROM users WHERE name = ?", (name.removeprefix(":"),)).fetchone() or (0,)
+    (tree,) = db.execute(
+        "SELECT id FROM folders WHERE name = ?" if facts["folder"] else "SELECT uid FROM users WHERE name = ?",
+        (name.removeprefix(":"),),
+    ).fetchone() or (0,)
     if not facts["size"] or (found := stored(db, facts[CONTENT])) is None:
         return DETACHED, facts[CONTENT], tree, 0, 0, b""
     return DETACHED, found.position, tree or found.tree, found.content.size, found.content.depth, found.content.ids
 
 
-def existing_copy(db: sqlite3.Connection, file: Event, parent: int, name: bytes,
-                  is_numbered: bool) -> tuple[bytes, int] | None:
+def existing_copy(
+    db: sqlite3.Connection, file: Event, parent: int, name: bytes, is_numbered: bool
+) -> tuple[bytes, int] | None:
     """Returns the name and the version of a resend's target if that already has the file's content."""
     if not is_resent(file.facts):
         return None
-    select = ("SELECT name, version FROM {} ON id = inode WHERE {} AND version > 0 AND id != ? AND size = ? AND "
-              "(ids = ? OR digest = ?) ORDER BY name")
+    select = (
+        "SELECT name, version FROM {} ON id = inode WHERE {} AND version > 0 AND id != ? AND size = ? AND "
+        "(ids = ? OR digest = ?) ORDER BY name"
+    )
     same = (file.file, file.size, file.ids, file.facts["digest"] or None)
-    rows = db.execute(select.format("dentries CROSS JOIN inodes", "parent = ? AND name = ?"),
-                      (parent, name, *same)).fetchall()
+    rows = db.execute(
+        select.format("dentries CROSS JOIN inodes", "parent = ? AND name = ?"), (parent, name, *same)
+    ).fetchall()
     for version in file.facts[COPIES] if is_numbered else ():
-        rows += [row for row in db.execute(select.format("inodes CROSS JOIN dentries", "version = ? AND +parent = ?"),
-                                           (version, parent, *same))
-                 if row[0].startswith((name.rpartition(b".")[0] or name) + b"-")]
+        rows += [
+            row
+            for row in db.execute(
+                select.format("inodes CROSS JOIN dentries", "version = ? AND +parent = ?"), (version, parent, *same)
+            )
+            if row[0].startswith((name.rpartition(b".")[0] or name) + b"-")
+        ]
     return rows[0] if rows else None

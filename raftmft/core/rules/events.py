@@ -46,8 +46,10 @@ MAX_RETRIED = 250
 KEEP_FAILED_MS, EXPIRE_AT_ONCE = 7 * 86_400_000, 100
 """Failed events of built-in rules are deleted after this time."""
 TOLD_EVERY_MS = 60_000
-INCOMPLETE = ("the file is incomplete, because a later block of its FTP upload has failed or is missing; the sender "
-              "must resume or repeat the upload")
+INCOMPLETE = (
+    "the file is incomplete, because a later block of its FTP upload has failed or is missing; the sender "
+    "must resume or repeat the upload"
+)
 HELD_MS = 365 * 86_400_000
 """The delay of an event while the next block of its file arrives. The end of that block always ends it."""
 _encode = json.JSONEncoder(sort_keys=True).encode
@@ -61,8 +63,15 @@ class Events:
     is called after each turn of an event of a built-in rule, with its new state or DROPPED, and its error.
     """
 
-    def __init__(self, state: State, settings: Settings, options: Options, members: Members, registry: RuleRegistry,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        options: Options,
+        members: Members,
+        registry: RuleRegistry,
+        audit: AuditWriter,
+    ) -> None:
         self._state, self._settings, self._options = state, settings, options
         self._members, self._registry, self._audit = members, registry, audit
         self.stirred: set[tuple[str, str]] = set()
@@ -80,7 +89,11 @@ class Events:
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
-            EventStep: self.step, EventsTake: self.take, EventRetry: self.retry, EventProgress: self.save_progress}
+            EventStep: self.step,
+            EventsTake: self.take,
+            EventRetry: self.retry,
+            EventProgress: self.save_progress,
+        }
 
     @property
     def _is_ordered(self) -> bool:
@@ -94,8 +107,9 @@ class Events:
         """Returns an event, or None if it does not exist or has been deleted."""
         return next(iter(_select(self._state.db, "id = ?", number)), None) if self._registry.may_have_events else None
 
-    def page(self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
-             limit: int = 100) -> list[Event]:
+    def page(
+        self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62, limit: int = 100
+    ) -> list[Event]:
         """Returns up to `limit` events with IDs below `before`, newest first."""
         return page_of(self._state.db, state, rule, before, limit) if self._registry.may_have_events else []
 
@@ -112,8 +126,12 @@ class Events:
             ready = ready.replace("events_ready", "events_queued")
         ready += " ?5 IS NULL AND" if destination is None else " destination = ?5 AND"
         select = f"SELECT id FROM {ready} state = 'waiting' AND member = ?1 AND rule = ?2 AND"
-        return [number for number, in self._state.db.execute(
-            f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit, destination))]
+        return [
+            number
+            for (number,) in self._state.db.execute(
+                f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit, destination)
+            )
+        ]
 
     def blocker(self, event: Event) -> str:
         """Describes what a blocked event is waiting for. Returns "" if the event is not blocked."""
@@ -134,42 +152,60 @@ class Events:
         """
         if (listed := self.files.current(event, step)) or not step:
             return listed or event
-        row = self._state.db.execute("SELECT facts, file, file_version, size, depth, ids FROM event_results "
-                                     "WHERE event = ? AND step = ?", (event.id, step)).fetchone()
-        return None if row is None else event._replace(
-            facts=json.loads(row[0]), file=row[1], file_version=row[2], size=row[3], depth=row[4], ids=row[5])
+        row = self._state.db.execute(
+            "SELECT facts, file, file_version, size, depth, ids FROM event_results WHERE event = ? AND step = ?",
+            (event.id, step),
+        ).fetchone()
+        return (
+            None
+            if row is None
+            else event._replace(
+                facts=json.loads(row[0]), file=row[1], file_version=row[2], size=row[3], depth=row[4], ids=row[5]
+            )
+        )
 
     def is_awaited(self, version: int) -> bool:
         """Returns whether a non-empty version of a file has an event that is waiting and has had no error."""
-        return bool(self._select("file_version = ? AND size > 0 AND +state = 'waiting' AND attempts = 0 LIMIT 1",
-                                 version))
+        return bool(
+            self._select("file_version = ? AND size > 0 AND +state = 'waiting' AND attempts = 0 LIMIT 1", version)
+        )
 
     def will_take(self, version: int) -> bool:
         """Returns whether a non-empty version of a file has a waiting event that is going to move or delete it."""
-        return any(action["line"].partition(" ")[0] in ("move", "rename", "delete")
-                   for event in self._select("file_version = ? AND size > 0 AND +state = 'waiting'", version)
-                   for action in self._registry.spec_of(event.version)["actions"][event.step:])
+        return any(
+            action["line"].partition(" ")[0] in ("move", "rename", "delete")
+            for event in self._select("file_version = ? AND size > 0 AND +state = 'waiting'", version)
+            for action in self._registry.spec_of(event.version)["actions"][event.step :]
+        )
 
     def owners(self) -> list[str]:
         """Returns the members that own waiting events."""
         found = [""]
-        while row := self._state.db.execute("SELECT member FROM events INDEXED BY events_due WHERE state = 'waiting' "
-                                            "AND member > ? ORDER BY member LIMIT 1", found[-1:]).fetchone():
+        while row := self._state.db.execute(
+            "SELECT member FROM events INDEXED BY events_due WHERE state = 'waiting' "
+            "AND member > ? ORDER BY member LIMIT 1",
+            found[-1:],
+        ).fetchone():
             found += row
         return found[1:]
 
     def waiting_rules(self, member: str) -> Iterator[str]:
         """Yields the rules of which a member owns waiting events. The caller may pause between them."""
         rule = ""
-        while self._registry.may_have_events and (row := self._state.db.execute(
+        while self._registry.may_have_events and (
+            row := self._state.db.execute(
                 "SELECT rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND member = ? AND rule > ? "
-                "ORDER BY rule LIMIT 1", (member, rule)).fetchone()):
+                "ORDER BY rule LIMIT 1",
+                (member, rule),
+            ).fetchone()
+        ):
             yield (rule := row[0])
 
     def mark(self, rule: str, subject: str) -> int:
         """Returns the last mark that was stored for this rule and subject, or 0 if there is none."""
-        row = self._state.db.execute("SELECT mark FROM rule_marks WHERE rule = ? AND subject = ?",
-                                     (rule, subject)).fetchone()
+        row = self._state.db.execute(
+            "SELECT mark FROM rule_marks WHERE rule = ? AND subject = ?", (rule, subject)
+        ).fetchone()
         return row[0] if row else 0
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -198,7 +234,7 @@ class Events:
             return
         state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
-        taken = subjects if rule.version < 0 else subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
+        taken = subjects if rule.version < 0 else subjects[: max(0, self._options.get(QUEUE_KEY) - queued)]
         if len(taken) < len(subjects):
             self._count(rule.name, missed=len(subjects) - len(taken))
             if self.set_mark(rule.name, "full", state.now_ms // TOLD_EVERY_MS):
@@ -216,18 +252,27 @@ class Events:
             columns |= position | {"due_ms": delay_ms and state.stamp_ms + delay_ms}
         rows = []
         for number, (facts, file) in enumerate(taken, first):
-            content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
-                                 (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
+            content = db.execute(
+                "SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0", (file,)
+            ).fetchone() or (0, 0, 0, 0, 0, b"")
             if file == detached.DETACHED:
                 content = detached.columns_of(db, facts)
-            stored = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index,
-                      "time": state.now_ms}
+            stored = {
+                **facts,
+                "event": trigger,
+                "key": f"{cluster}-{number}",
+                "index": state.index,
+                "time": state.now_ms,
+            }
             if position.get("lane"):
                 columns["source"] = stored.setdefault(SOURCE, facts["file"])
                 columns["role"] = role_of(stored, content[0], content[3])
             rows.append((number, _encode(stored), *content, *columns.values()))
-        db.executemany("INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
-                       f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})", rows)
+        db.executemany(
+            "INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
+            f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})",
+            rows,
+        )
         self._count(rule.name, waiting=len(rows))
         self.stirred.add((columns["member"], rule.name))
         if position and (added := self.get(first)) is not None:
@@ -239,13 +284,19 @@ class Events:
         self._settings.put("last_event", number)
         able = [row.id for row in self._members.list() if row.stores] or [member]
         member = member if member in able else able[number % len(able)]
-        stored = {**facts, "event": rule.name.removeprefix(":"), "key": f"{self._settings.cluster_id[:12]}-{number}",
-                  "index": state.index, "time": state.now_ms + delay_ms}
+        stored = {
+            **facts,
+            "event": rule.name.removeprefix(":"),
+            "key": f"{self._settings.cluster_id[:12]}-{number}",
+            "index": state.index,
+            "time": state.now_ms + delay_ms,
+        }
         due_ms = delay_ms and state.stamp_ms + delay_ms
         state.db.execute(
             "INSERT INTO events (id, rule, version, facts, member, file, file_version, tree, size, depth, ids, turn, "
             "due_ms, delay_ms) VALUES (?,?,?,?,?,0,0,0,0,0,x'',1,?,?)",
-            (number, rule.name, rule.version, _encode(stored), member, due_ms, delay_ms))
+            (number, rule.name, rule.version, _encode(stored), member, due_ms, delay_ms),
+        )
         self._count(rule.name, waiting=1)
         self.stirred.add((member, rule.name))
         if self.destinations.exist and (event := self.get(number)):
@@ -258,22 +309,29 @@ class Events:
             return False
         rows = self._state.db.execute(
             "SELECT id FROM events INDEXED BY events_by_version WHERE version = ? AND state = 'failed' AND due_ms <= ? "
-            "ORDER BY id LIMIT ?", (rule.version, self._state.now_ms - KEEP_FAILED_MS, EXPIRE_AT_ONCE)).fetchall()
-        for event in filter(None, (self.get(number) for number, in rows)):
+            "ORDER BY id LIMIT ?",
+            (rule.version, self._state.now_ms - KEEP_FAILED_MS, EXPIRE_AT_ONCE),
+        ).fetchall()
+        for event in filter(None, (self.get(number) for (number,) in rows)):
             self.delete(event)
         return len(rows) == EXPIRE_AT_ONCE
 
     def route(self, event: Event) -> None:
         """Puts a waiting event that is not running into the queue of its destination. Requires feature level 14."""
         columns = self.destinations.assign(event.version, event.step, event.member, event.facts)
-        self._state.db.execute("UPDATE events SET destination = ?, member = ? WHERE id = ?",
-                               (columns["destination"], columns["member"], event.id))
+        self._state.db.execute(
+            "UPDATE events SET destination = ?, member = ? WHERE id = ?",
+            (columns["destination"], columns["member"], event.id),
+        )
         self.stirred.add((columns["member"], event.rule))
 
     def hasten_mail(self) -> None:
         """Makes the messages that wait for a retry due. Their turns go on, so an attempt in progress still counts."""
-        self._state.db.execute("UPDATE events INDEXED BY events_by_version SET due_ms = 0 WHERE version = ? AND "
-                               "state = 'waiting' AND attempts > 0", (MAIL_RULE.version,))
+        self._state.db.execute(
+            "UPDATE events INDEXED BY events_by_version SET due_ms = 0 WHERE version = ? AND "
+            "state = 'waiting' AND attempts > 0",
+            (MAIL_RULE.version,),
+        )
         self.stirred.update((member, MAIL) for member in self.owners())
 
     def restate(self, event: Event, facts: Facts) -> None:
@@ -304,8 +362,10 @@ class Events:
         self.on_delay(file, version, self._state.stamp_ms + HELD_MS)
         state, error = (FAILED, INCOMPLETE) if has_failed else (WAITING, "")
         for event in self._provisional(file, version):
-            self._state.db.execute("UPDATE events SET state = ?, error = ?, due_ms = ?, delay_ms = ? WHERE id = ?",
-                                   (state, error, self._state.stamp_ms + HELD_MS, HELD_MS, event.id))
+            self._state.db.execute(
+                "UPDATE events SET state = ?, error = ?, due_ms = ?, delay_ms = ? WHERE id = ?",
+                (state, error, self._state.stamp_ms + HELD_MS, HELD_MS, event.id),
+            )
             if state != event.state:
                 self._count(event.rule, **{state: 1, event.state: -1})
                 self.order.update(event)
@@ -313,8 +373,9 @@ class Events:
                     self.on_failed(event, error)
 
     def _provisional(self, file: int, version: int) -> list[Event]:
-        return self._select("file = ? AND turn = 0 AND due_ms > 0 AND ? IN (0, file_version) ORDER BY id",
-                            file, version)
+        return self._select(
+            "file = ? AND turn = 0 AND due_ms > 0 AND ? IN (0, file_version) ORDER BY id", file, version
+        )
 
     def pending_file_left(self, session: int, user: str) -> None:
         """Unblocks the events that were waiting for a file of this session that has stopped being pending."""
@@ -330,11 +391,14 @@ class Events:
             self.files.put(event, step)
         elif step:
             self._state.db.execute("DELETE FROM event_results WHERE event = ? AND step = ?", (event.id, step))
-            self._state.db.execute("INSERT INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
-                                   (event.id, step, *values, event.tree, event.size, event.depth, event.ids))
+            self._state.db.execute(
+                "INSERT INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
+                (event.id, step, *values, event.tree, event.size, event.depth, event.ids),
+            )
         else:
-            self._state.db.execute("UPDATE events SET facts = ?, file = ?, file_version = ? WHERE id = ?",
-                                   (*values, event.id))
+            self._state.db.execute(
+                "UPDATE events SET facts = ?, file = ?, file_version = ? WHERE id = ?", (*values, event.id)
+            )
 
     def save_progress(self, command: EventProgress) -> dict[str, Any]:
         """Applies EventProgress."""
@@ -356,9 +420,14 @@ class Events:
         event = self.in_turn(command.event, command.turn)
         if command.error:
             delay_ms = min(command.delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
-            self.end_turn(event, WAITING if command.delay_ms else FAILED, attempts=event.attempts + 1,
-                          error=clipped(command.error, 500), due_ms=self._state.stamp_ms + delay_ms,
-                          **({"delay_ms": delay_ms} if self._is_ordered else {}))
+            self.end_turn(
+                event,
+                WAITING if command.delay_ms else FAILED,
+                attempts=event.attempts + 1,
+                error=clipped(command.error, 500),
+                due_ms=self._state.stamp_ms + delay_ms,
+                **({"delay_ms": delay_ms} if self._is_ordered else {}),
+            )
             if not command.delay_ms:
                 self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
         elif item := self.files.next_item(event, result):
@@ -371,8 +440,11 @@ class Events:
 
     def take(self, command: EventsTake) -> dict[str, Any]:
         """Applies EventsTake. The turn does not change, so a late report from the previous owner still counts."""
-        rows = self._state.db.execute("SELECT id, rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
-                                      "member = ? ORDER BY rule, due_ms, id LIMIT ?", (command.member, AT_ONCE))
+        rows = self._state.db.execute(
+            "SELECT id, rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
+            "member = ? ORDER BY rule, due_ms, id LIMIT ?",
+            (command.member, AT_ONCE),
+        )
         for number, rule in rows.fetchall() if command.heirs else ():
             heir = command.heirs[number % len(command.heirs)]
             self._state.db.execute("UPDATE events SET member = ? WHERE id = ?", (heir, number))
@@ -402,8 +474,11 @@ class Events:
             self.on_retry(event, command, state)
             self.end_turn(event, state, version=rule.version, step=step, attempts=0, due_ms=0)
         if events:
-            self._audit.admin(f"event {'drop' if command.drop else 'retry'}: {counted(len(events), 'event')}, "
-                              f"{events[0].id} to {events[-1].id}", actor=command.actor)
+            self._audit.admin(
+                f"event {'drop' if command.drop else 'retry'}: {counted(len(events), 'event')}, "
+                f"{events[0].id} to {events[-1].id}",
+                actor=command.actor,
+            )
         return {"events": len(events)}
 
     def sweep(self) -> bool:
@@ -413,9 +488,14 @@ class Events:
         if not self._registry.may_have_events:
             return False
         self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
-        return AT_ONCE == self._state.db.execute(
-            "DELETE FROM events WHERE id IN (SELECT id FROM events WHERE state = 'done' ORDER BY id DESC LIMIT ? "
-            "OFFSET ?)", (AT_ONCE, MAX_DONE)).rowcount
+        return (
+            AT_ONCE
+            == self._state.db.execute(
+                "DELETE FROM events WHERE id IN (SELECT id FROM events WHERE state = 'done' ORDER BY id DESC LIMIT ? "
+                "OFFSET ?)",
+                (AT_ONCE, MAX_DONE),
+            ).rowcount
+        )
 
     def delete(self, event: Event) -> None:
         """Deletes an event without running its remaining actions."""
@@ -438,8 +518,13 @@ class Events:
         if event.awaits and state != FAILED:
             columns["awaits"] = ""
         if state == WAITING and "step" in columns:
-            columns |= self.destinations.assign(columns.get("version", event.version), step, event.member, event.facts,
-                                                may_be_running="version" in columns)
+            columns |= self.destinations.assign(
+                columns.get("version", event.version),
+                step,
+                event.member,
+                event.facts,
+                may_be_running="version" in columns,
+            )
         if step != event.step and event.progress:
             columns["progress"] = ""
         if step != event.step and event.item:
@@ -448,8 +533,10 @@ class Events:
             self._forget_results(event, ALL_LISTS if state == DONE else step)
         elif state == FAILED:
             self.files.clean(event.id, NO_LIST)
-        self._state.db.execute(f"UPDATE events SET turn = turn + 1, state = ?, {'=?, '.join(columns)}=? WHERE id = ?",
-                               (state, *columns.values(), event.id))
+        self._state.db.execute(
+            f"UPDATE events SET turn = turn + 1, state = ?, {'=?, '.join(columns)}=? WHERE id = ?",
+            (state, *columns.values(), event.id),
+        )
         if state != event.state:
             self._count(event.rule, **{state: 1, event.state: -1})
             self.order.update(event, state)
@@ -477,11 +564,18 @@ class Events:
         return _select(self._state.db, where, *values) if self._registry.exist else []
 
 
-def page_of(db: sqlite3.Connection, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
-            limit: int = 100) -> list[Event]:
+def page_of(
+    db: sqlite3.Connection, state: str | None = None, rule: str | None = None, before: int = 1 << 62, limit: int = 100
+) -> list[Event]:
     """Like `Events.page`, for any connection. A search by `rule` can read all events, so it belongs in a thread."""
-    return _select(db, f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? "
-                       "ORDER BY id DESC LIMIT ?", state, rule, before, limit)
+    return _select(
+        db,
+        f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? ORDER BY id DESC LIMIT ?",
+        state,
+        rule,
+        before,
+        limit,
+    )
 
 
 def _select(db: sqlite3.Connection, where: str, *values: Any) -> list[Event]:

@@ -28,12 +28,18 @@ _HANDLER = "failure_handler"
 def failure_facts(registry: RuleRegistry, event: Event, error: str) -> Facts:
     """Returns the facts of the events that follow a failure."""
     action = kind_of(registry.spec_of(event.version)["actions"][event.step])
-    return {**without_list_facts(event.facts), "member": event.member, "error": error, "failed_rule": event.rule,
-            **{name: event.facts[name] for name in BATCH_FACTS if name in event.facts},
-            "failed_event": str(event.id), "failed_step": str(event.step + 1), "failed_action": action,
-            "detail": f"event {event.id} of rule {event.rule} failed at action {event.step + 1} ({action}): "
-                      f"{error}",
-            **({AFTER_DOWNLOAD: True} if event.facts["event"] == "download" else {})}
+    return {
+        **without_list_facts(event.facts),
+        "member": event.member,
+        "error": error,
+        "failed_rule": event.rule,
+        **{name: event.facts[name] for name in BATCH_FACTS if name in event.facts},
+        "failed_event": str(event.id),
+        "failed_step": str(event.step + 1),
+        "failed_action": action,
+        "detail": f"event {event.id} of rule {event.rule} failed at action {event.step + 1} ({action}): {error}",
+        **({AFTER_DOWNLOAD: True} if event.facts["event"] == "download" else {}),
+    }
 
 
 class Failures:
@@ -51,8 +57,9 @@ class Failures:
         rule, facts = self._registry.all[event.rule], failure_facts(self._registry, event, error)
         for part, spec in enumerate(failure_parts(rule.spec)):
             if spec["actions"] and (part or error != INCOMPLETE):
-                self._add(rule._replace(version=part_version(rule.version, part), spec=spec), facts,
-                          None if part else event)
+                self._add(
+                    rule._replace(version=part_version(rule.version, part), spec=spec), facts, None if part else event
+                )
         if event.facts["event"] != ACTION_FAILED:
             for other in self._registry.matching(ACTION_FAILED, facts):
                 self._add(other, facts, None)
@@ -75,9 +82,11 @@ class Failures:
         if source is not None:
             self._state.db.execute(
                 "UPDATE events SET file = ?, file_version = ?, tree = ?, size = ?, depth = ?, ids = ? WHERE id = ?",
-                (source.file, source.file_version, source.tree, source.size, source.depth, source.ids, number))
+                (source.file, source.file_version, source.tree, source.size, source.depth, source.ids, number),
+            )
             self._set_facts(source, {_HANDLER: number})
 
     def _set_facts(self, event: Event, facts: Facts) -> None:
-        self._state.db.execute("UPDATE events SET facts = ? WHERE id = ?",
-                               (json.dumps(event.facts | facts, sort_keys=True), event.id))
+        self._state.db.execute(
+            "UPDATE events SET facts = ? WHERE id = ?", (json.dumps(event.facts | facts, sort_keys=True), event.id)
+        )

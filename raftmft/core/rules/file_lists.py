@@ -47,8 +47,19 @@ _SHARED = (FILES_OF, *BATCH_FACTS)
 
 FOR_EACH_FILE = ("push", "command", "copy", "move", "rename", "delete", "encrypt", "decrypt", "convert", "unzip")
 _PLACING = {"copy", "move", "rename"}
-_INCIDENTAL_OPTIONS = ("timeout", "overwrite", "exists", "limit", "entries", "temporary", "host_key", "key", "password",
-                       "passphrase", "ssh_rsa")
+_INCIDENTAL_OPTIONS = (
+    "timeout",
+    "overwrite",
+    "exists",
+    "limit",
+    "entries",
+    "temporary",
+    "host_key",
+    "key",
+    "password",
+    "passphrase",
+    "ssh_rsa",
+)
 """Changing these does not make the files that a step has completed obsolete."""
 ALL_LISTS, NO_LIST = -1, 1 << 30
 CLEANED_WITH_EVENT, CLEANED_BY_SWEEP = 8, 1000
@@ -75,23 +86,30 @@ def comparable_lines(spec: Spec) -> list[str]:
     """Returns the lines by which a retry finds the first changed step. Only a private unzip has results, so it differs
     from a visible one. All other results remain usable when the setting changes.
     """
-    return [line + " private=yes" * (has_private_results(spec) and line.startswith("unzip") and "to" not in _work(line))
-            for line in (action["line"] for action in spec["actions"])]
+    return [
+        line + " private=yes" * (has_private_results(spec) and line.startswith("unzip") and "to" not in _work(line))
+        for line in (action["line"] for action in spec["actions"])
+    ]
 
 
 def awaits_marker(spec: Spec, event: Event) -> bool:
     """Returns whether a batch has put files into a place to which it has yet to deliver its marker."""
     steps = [_work(action["line"]) for action in spec["actions"]]
-    current, *later = steps[event.step:]
+    current, *later = steps[event.step :]
     # A command that precedes a delivery only checks or converts the files.
     is_delivery = current.keys() & {"push", *_PLACING} or (
-        "command" in current and not current.keys() & {"to", "name"}
-        and not any(step.keys() & {"push", "copy"} for step in later))
+        "command" in current
+        and not current.keys() & {"to", "name"}
+        and not any(step.keys() & {"push", "copy"} for step in later)
+    )
     if event.item and is_delivery:
         return True
-    begun = steps[:event.step + bool(event.item or ("unzip" in current and event.progress))]
-    converted = {posixpath.dirname(step["to"] + "/" * ("unzip" in step)) for step in begun
-                 if "to" in step and not step.keys() & {"push", *_PLACING, *NOTIFICATIONS}}
+    begun = steps[: event.step + bool(event.item or ("unzip" in current and event.progress))]
+    converted = {
+        posixpath.dirname(step["to"] + "/" * ("unzip" in step))
+        for step in begun
+        if "to" in step and not step.keys() & {"push", *_PLACING, *NOTIFICATIONS}
+    }
     return any(posixpath.dirname(step["to"]) in converted for step in (current, *later) if step.keys() & _PLACING)
 
 
@@ -124,14 +142,18 @@ class FileLists:
 
     def count(self, number: int, step: int, below: int = 1 << 62) -> int:
         """Returns the number of files before a position in a list. It reads all of them."""
-        rows = self._rows("SELECT count(*) FROM event_files WHERE event = ? AND step = ? AND position < ?",
-                          number, step, below)
+        rows = self._rows(
+            "SELECT count(*) FROM event_files WHERE event = ? AND step = ? AND position < ?", number, step, below
+        )
         return rows[0][0] if rows else 0
 
     def has_any(self, event: Event, from_step: int = 0) -> bool:
         """Returns whether the event has a list."""
-        return bool(self._rows("SELECT 1 FROM event_files WHERE event = ? AND step >= ? LIMIT 1",
-                               _owner(event, from_step), from_step))
+        return bool(
+            self._rows(
+                "SELECT 1 FROM event_files WHERE event = ? AND step >= ? LIMIT 1", _owner(event, from_step), from_step
+            )
+        )
 
     def current(self, event: Event, step: int) -> Event | None:
         """Returns the file of a list that the event's turn works on, or the event itself if its action concerns several
@@ -154,9 +176,12 @@ class FileLists:
     def can_continue(self, event: Event, spec: Spec) -> bool:
         """Returns whether the files that the event's current step has completed still count under a changed rule."""
         before = self._registry.spec_of(event.version)
-        old, new = ([_work(line) for line in comparable_lines(one)[event.step:][:1]] for one in (before, spec))
-        has_other_input = (has_private_results(before) != has_private_results(spec) and self.has_any(event, 1)
-                           and self._action(event) in ("copy", "move", "rename"))
+        old, new = ([_work(line) for line in comparable_lines(one)[event.step :][:1]] for one in (before, spec))
+        has_other_input = (
+            has_private_results(before) != has_private_results(spec)
+            and self.has_any(event, 1)
+            and self._action(event) in ("copy", "move", "rename")
+        )
         return old == new and not has_other_input
 
     def leftover(self, number: int = 0) -> int:
@@ -177,10 +202,21 @@ class FileLists:
             return
         self.remove(_owner(file, step), step, file.item)
         facts = {name: value for name, value in file.facts.items() if name not in _SHARED}
-        self._rows("INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids, "
-                   "is_private) VALUES (?,?,?,?,?,?,?,?,?,?,?)", _owner(file, step), step, file.item,
-                   json.dumps(facts, sort_keys=True), file.file, file.file_version, file.tree, file.size, file.depth,
-                   file.ids, MADE_FROM in facts and not file.file)
+        self._rows(
+            "INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids, "
+            "is_private) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+            _owner(file, step),
+            step,
+            file.item,
+            json.dumps(facts, sort_keys=True),
+            file.file,
+            file.file_version,
+            file.tree,
+            file.size,
+            file.depth,
+            file.ids,
+            MADE_FROM in facts and not file.file,
+        )
 
     def remove(self, number: int, step: int, position: int) -> None:
         """Removes a file from a list."""
@@ -197,34 +233,58 @@ class FileLists:
     def clean(self, number: int, after_step: int) -> None:
         """Deletes an event's lists after a step, and discards the private results in the others."""
         if self._rows("SELECT 1 FROM event_files WHERE event = ? LIMIT 1", number):
-            self._rows("INSERT INTO event_leftovers VALUES (?1, ?2) ON CONFLICT (event) DO UPDATE SET "
-                       "after_step = min(after_step, ?2)", number, after_step)
+            self._rows(
+                "INSERT INTO event_leftovers VALUES (?1, ?2) ON CONFLICT (event) DO UPDATE SET "
+                "after_step = min(after_step, ?2)",
+                number,
+                after_step,
+            )
             self.sweep(EventFilesSweep(number), CLEANED_WITH_EVENT)
 
     def sweep(self, command: EventFilesSweep, limit: int = CLEANED_BY_SWEEP) -> dict[str, Any]:
         """Applies EventFilesSweep."""
         db, number = self._state.db, command.event
         some = "WHERE (event, step, position) IN (SELECT event, step, position FROM event_files"
-        for after_step, in self._rows("SELECT after_step FROM event_leftovers WHERE event = ?", number):
-            limit -= db.execute(f"DELETE FROM event_files {some} WHERE event = ? AND step > ? ORDER BY 2, 3 LIMIT ?)",
-                                (number, after_step, limit)).rowcount
-            limit -= db.execute(f"{_DISCARD} {some} INDEXED BY event_files_private WHERE event = ? AND "
-                                f"{PRIVATE_CONTENT} ORDER BY 2, 3 LIMIT ?)", (number, limit)).rowcount
+        for (after_step,) in self._rows("SELECT after_step FROM event_leftovers WHERE event = ?", number):
+            limit -= db.execute(
+                f"DELETE FROM event_files {some} WHERE event = ? AND step > ? ORDER BY 2, 3 LIMIT ?)",
+                (number, after_step, limit),
+            ).rowcount
+            limit -= db.execute(
+                f"{_DISCARD} {some} INDEXED BY event_files_private WHERE event = ? AND "
+                f"{PRIVATE_CONTENT} ORDER BY 2, 3 LIMIT ?)",
+                (number, limit),
+            ).rowcount
             if limit:
                 db.execute("DELETE FROM event_leftovers WHERE event = ?", (number,))
         return {}
 
     def _action(self, event: Event) -> str:
-        actions = self._registry.spec_of(event.version)["actions"][event.step:]
+        actions = self._registry.spec_of(event.version)["actions"][event.step :]
         return str(actions[0]["line"]).partition(" ")[0] if actions else ""
 
     def _files(self, event: Event, step: int, clause: str, *values: int) -> list[Event]:
-        rows = self._rows("SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
-                          f"WHERE event = ? AND step = ? {clause}", _owner(event, step), step, *values)
+        rows = self._rows(
+            "SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
+            f"WHERE event = ? AND step = ? {clause}",
+            _owner(event, step),
+            step,
+            *values,
+        )
         shared = {name: event.facts[name] for name in ("key", "event", *_SHARED, *FAILURE_FACTS) if name in event.facts}
-        return [event._replace(item=position, facts=json.loads(facts) | shared, file=file, file_version=version,
-                               tree=tree, size=size, depth=depth, ids=ids)
-                for position, facts, file, version, tree, size, depth, ids in rows]
+        return [
+            event._replace(
+                item=position,
+                facts=json.loads(facts) | shared,
+                file=file,
+                file_version=version,
+                tree=tree,
+                size=size,
+                depth=depth,
+                ids=ids,
+            )
+            for position, facts, file, version, tree, size, depth, ids in rows
+        ]
 
     def _rows(self, sql: str, *values: Any) -> list[Any]:
         return self._state.db.execute(sql, values).fetchall() if self._settings.level >= RELEASE_0_5 else []

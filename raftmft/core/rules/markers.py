@@ -23,8 +23,10 @@ SOURCE = "uploaded_as"
 SUFFIXES = (".done", ".ok", ".trg")
 MAX_SEARCHED = 2000
 """How many events before a marker are searched for a file of its name. Without one, it announces all files."""
-_IS_FOR = ("(coalesce(json_extract(facts, '$.own_marker') = ?, 1) OR NOT EXISTS (SELECT 1 FROM events WHERE "
-           f"id BETWEEN ? AND ? AND +role = {DATA} AND instr(source || '.', ?) = 1))")
+_IS_FOR = (
+    "(coalesce(json_extract(facts, '$.own_marker') = ?, 1) OR NOT EXISTS (SELECT 1 FROM events WHERE "
+    f"id BETWEEN ? AND ? AND +role = {DATA} AND instr(source || '.', ?) = 1))"
+)
 """Data that has failed a marker of its own name does not concern the marker of another file."""
 _IS_WITHIN = "(json_extract(facts, '$.has_marker') IS NULL OR instr(source, ?) = 1)"
 """Data that has failed a marker in its own directory concerns only the markers in and above that directory."""
@@ -64,31 +66,51 @@ class Markers:
         """Finds an earlier failed event of the same rule and session. Here, only an empty upload is a marker."""
         if not (event.session and event.file and not event.size and event.facts["event"] == "upload"):
             return 0
-        return int(self._state.db.execute(
-            "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
-            "(sequence, id) < (?, ?)", (event.session, event.rule, event.sequence, event.id)).fetchone()[0] or 0)
+        return int(
+            self._state.db.execute(
+                "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
+                "(sequence, id) < (?, ?)",
+                (event.session, event.rule, event.sequence, event.id),
+            ).fetchone()[0]
+            or 0
+        )
 
     def failed_of_sender(self, event: Event) -> int:
         """Finds a failed event of the data that a marker announces. A new marker does not announce resent data."""
-        row = event.role == MARKER and self._state.db.execute(
-            f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
-            f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
-            f"AND {_IS_WITHIN} ORDER BY sequence, id LIMIT 1",
-            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), *_is_for_values(event),
-             _directory(event))).fetchone()
+        row = (
+            event.role == MARKER
+            and self._state.db.execute(
+                f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
+                f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
+                f"AND {_IS_WITHIN} ORDER BY sequence, id LIMIT 1",
+                (
+                    event.lane,
+                    event.rule,
+                    event.sequence,
+                    event.id,
+                    is_resent(event.facts),
+                    *_is_for_values(event),
+                    _directory(event),
+                ),
+            ).fetchone()
+        )
         return int(row[0]) if row else self.in_other_rules(event, "failed")
 
     def in_other_rules(self, event: Event, state: str) -> int:
         """Finds an event in this state in which another rule handles data that a marker announces."""
-        where = (f"FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND {SOURCE_DIRECTORY} = ? "
-                 "AND state = ?")
+        where = (
+            f"FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND {SOURCE_DIRECTORY} = ? "
+            "AND state = ?"
+        )
         db, key, rule = self._state.db, (event.lane, _directory(event), state), ""
-        while event.role == MARKER and (row := db.execute(
-                f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()):
-            for number, in db.execute(
-                    f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) AND {_IS_FOR} "
-                    "ORDER BY sequence DESC, id DESC LIMIT ?",
-                    (*key, rule := row[0], event.sequence, event.id, *_is_for_values(event), MAX_EXAMINED)).fetchall():
+        while event.role == MARKER and (
+            row := db.execute(f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()
+        ):
+            for (number,) in db.execute(
+                f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) AND {_IS_FOR} "
+                "ORDER BY sequence DESC, id DESC LIMIT ?",
+                (*key, rule := row[0], event.sequence, event.id, *_is_for_values(event), MAX_EXAMINED),
+            ).fetchall():
                 if (data := self._get(number)) is not None and self.announces(event, data):
                     return data.id
         return 0
@@ -105,8 +127,9 @@ class Markers:
         kinds = set(map(kind_of, registry.spec_of(data.version)["actions"]))
         if kinds <= {*NOTIFICATIONS, "delete"} or not registry.unmet(rules[marker.rule], data.facts):
             return False  # it delivers nothing, or the marker's rule has its own event for that file
-        uploaded = marker.facts | registry.facts(user=marker.lane, address=marker.facts["address"], size=marker.size,
-                                                 path=marker.source, file=marker.source)
+        uploaded = marker.facts | registry.facts(
+            user=marker.lane, address=marker.facts["address"], size=marker.size, path=marker.source, file=marker.source
+        )
         return "push" not in kinds or bool(registry.unmet(rules[data.rule], uploaded))  # or it sends its own marker
 
     def failed(self, marker: Event) -> None:
@@ -114,10 +137,11 @@ class Markers:
         if (data := self._get(self.failed_of_sender(marker))) and is_named_after(marker.source, data.source):
             self._note(data.id, data.facts | {"own_marker": marker.source})
         for number, facts in self._state.db.execute(
-                f"SELECT id, facts FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND "
-                f"{SOURCE_DIRECTORY} = ? AND state = ? AND rule = ? AND sequence <= ? "
-                "ORDER BY sequence DESC, id DESC LIMIT ?",
-                (marker.lane, _directory(marker), "failed", marker.rule, marker.sequence, MAX_MARKED)).fetchall():
+            f"SELECT id, facts FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND "
+            f"{SOURCE_DIRECTORY} = ? AND state = ? AND rule = ? AND sequence <= ? "
+            "ORDER BY sequence DESC, id DESC LIMIT ?",
+            (marker.lane, _directory(marker), "failed", marker.rule, marker.sequence, MAX_MARKED),
+        ).fetchall():
             if "has_marker" not in (known := json.loads(facts)):
                 self._note(number, known | {"has_marker": True})
 
@@ -128,4 +152,6 @@ class Markers:
         """Keeps the failed events of earlier uploads of the same file from failing further markers."""
         self._state.db.execute(
             f"UPDATE events INDEXED BY events_to_correct SET role = 0 WHERE {FAILED_DATA} AND lane = ? AND rule = ? "
-            "AND source = ? AND sequence < ?", (done.lane, done.rule, done.source, done.sequence))
+            "AND source = ? AND sequence < ?",
+            (done.lane, done.rule, done.source, done.sequence),
+        )

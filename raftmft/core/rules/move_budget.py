@@ -46,8 +46,15 @@ Rows = list[tuple[int, int, int, int]]
 class MoveBudget:
     """Wraps the rename handlers. `handlers` replace the corresponding handlers of `inner`, and call them."""
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace, registry: RuleRegistry,
-                 triggers: Triggers, inner: Handlers) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        namespace: Namespace,
+        registry: RuleRegistry,
+        triggers: Triggers,
+        inner: Handlers,
+    ) -> None:
         self._state, self._settings, self._namespace, self._registry = state, settings, namespace, registry
         self._moves, self._triggers, self._inner = Moves(state, namespace), triggers, dict(inner)
         self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
@@ -66,8 +73,11 @@ class MoveBudget:
         observer = self._triggers.observer
         if source.rule == target.rule and not (observer or self._registry.has(SCOPED)):
             return
-        before, after = (self._registry.facts(user=principal.user, address=principal.address, path=path_text(end.path))
-                         | self._registry.protocol_facts(principal.session) for end in (source, target))
+        before, after = (
+            self._registry.facts(user=principal.user, address=principal.address, path=path_text(end.path))
+            | self._registry.protocol_facts(principal.session)
+            for end in (source, target)
+        )
         rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.reaching(trigger, after, before)]
         expected = observer.entered(principal.user, before["file"], after["file"]) if observer else []
         scoped = [one for one in (*(selection_of(rule.spec) for rule in rules), *expected) if one.is_scoped]
@@ -82,14 +92,17 @@ class MoveBudget:
                 raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
             work_ns += len(rows) * len(expected) * EXPECTATION_NS + _scoped_ns(scoped, rows, source, target)
         if work_ns > MAX_WORK_NS and 2 < len(rows) <= MAX_MOVED:
-            raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
-                                     f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
+            raise Refuse(
+                Code.LIMIT,
+                f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
+                f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time",
+            )
 
     def _batches_ns(self, source: Resolved, rows: Rows, rules: list[Rule]) -> int:
         work_ns = sum(is_batched(rule.spec) for rule in rules) * sum(row[0] == DIRECTORY for row in rows) * BATCH_NS
         for patterns in filter(None, (rule.spec.get("batch_marker") for rule in rules)):
             names = self._state.db.execute(_NAMES, (source.inode, len(rows)))
-            work_ns += sum(compiled(patterns).fits(name) for name, in names) * MARKER_NS
+            work_ns += sum(compiled(patterns).fits(name) for (name,) in names) * MARKER_NS
         return work_ns
 
     def _work_ns(self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[Rule]) -> int:
@@ -100,9 +113,11 @@ class MoveBudget:
         names = [name_bytes for kind, name_bytes, *_ in rows if kind != DIRECTORY]
         above = max(len(path_text(resolved.path)) for resolved in (source, target))
         long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes, _ in rows)
-        return (len(names) * (len(rules) * RULE_NS + is_kept * KEEP_NS)
-                + long_paths * (len(rules) + is_kept) * PATH_BYTE_NS
-                + sum(compiled(patterns).work_ns(len(names), sum(names)) for patterns in lists))
+        return (
+            len(names) * (len(rules) * RULE_NS + is_kept * KEEP_NS)
+            + long_paths * (len(rules) + is_kept) * PATH_BYTE_NS
+            + sum(compiled(patterns).work_ns(len(names), sum(names)) for patterns in lists)
+        )
 
 
 def _scoped_ns(scoped: list[Selection], rows: Rows, *ends: Resolved) -> int:

@@ -48,8 +48,14 @@ _MARKERS = _Kind("events INDEXED BY events_of_markers", f"state = 'waiting' AND 
 class EventOrder:
     """Maintains the column `blocked`. When it unblocks an event, it adds the event's (member, rule) to `stirred`."""
 
-    def __init__(self, state: State, settings: Settings, registry: RuleRegistry, get: Callable[[int], Event | None],
-                 stirred: set[tuple[str, str]]) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        registry: RuleRegistry,
+        get: Callable[[int], Event | None],
+        stirred: set[tuple[str, str]],
+    ) -> None:
         self._state, self._settings, self._registry, self._get = state, settings, registry, get
         self._markers, self._stirred = Markers(state, registry, get), stirred
 
@@ -65,8 +71,12 @@ class EventOrder:
         session = facts.get("session", 0)
         if trigger == ACTION_FAILED or not (session or (facts.get("user") and self.is_by_sender(rule))):
             return {}
-        return {"session": session, "sequence": facts.get("sequence", self._state.index), "blocked": 1,
-                **({"lane": facts["user"]} if self._settings.level >= RELEASE_0_5 else {})}
+        return {
+            "session": session,
+            "sequence": facts.get("sequence", self._state.index),
+            "blocked": 1,
+            **({"lane": facts["user"]} if self._settings.level >= RELEASE_0_5 else {}),
+        }
 
     def blocker(self, event: Event) -> str:
         """Describes what a blocked event is waiting for, or returns "" if it is in no queue."""
@@ -91,9 +101,13 @@ class EventOrder:
         kind, key = self._queue(event)
         if event.blocked or event.state != "waiting" or not key:
             return 0
-        return int(self._state.db.execute(
-            f"SELECT count(*) FROM (SELECT 1 FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = 1 "
-            "LIMIT ?)", (key, event.rule, MAX_COUNTED)).fetchone()[0])
+        return int(
+            self._state.db.execute(
+                f"SELECT count(*) FROM (SELECT 1 FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = 1 "
+                "LIMIT ?)",
+                (key, event.rule, MAX_COUNTED),
+            ).fetchone()[0]
+        )
 
     def failed_before(self, event: Event) -> int:
         """For the event of a marker, returns the ID of a failed event of its data. Otherwise returns 0."""
@@ -142,8 +156,9 @@ class EventOrder:
         if not key:
             return
         running = self._first(kind, key, rule, 0) if kind is _LANE else None
-        self._state.db.execute(f"UPDATE {kind.events} SET blocked = 1 WHERE {kind.waiting} AND rule = ? AND "
-                               "blocked = 0", (key, rule))
+        self._state.db.execute(
+            f"UPDATE {kind.events} SET blocked = 1 WHERE {kind.waiting} AND rule = ? AND blocked = 0", (key, rule)
+        )
         if (first := self._first(kind, key, rule, 1)) is not None and not self._obstacle(kind, key, first):
             # An older event can displace one whose attempt is in progress. Only that one's owner knows when it ends.
             self._unblock(first, (running or first).member)
@@ -156,16 +171,23 @@ class EventOrder:
         return (_LANE, event.lane) if event.lane and self.is_by_sender(event.rule) else (_SESSION, event.session)
 
     def _first(self, kind: _Kind, key: int | str, rule: str, blocked: int) -> Event | None:
-        row = self._state.db.execute(f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = ? "
-                                     "ORDER BY sequence, id LIMIT 1", (key, rule, blocked)).fetchone()
+        row = self._state.db.execute(
+            f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = ? "
+            "ORDER BY sequence, id LIMIT 1",
+            (key, rule, blocked),
+        ).fetchone()
         return self._get(row[0]) if row else None
 
     def _awaiting(self, kind: _Kind, key: int | str, event: Event) -> Event | None:
         """Returns the last AWAITING event before this one, which is the one that has completed the fewest steps."""
-        row = self._registry.has_waits and self._state.db.execute(
-            f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = {AWAITING} AND "
-            "(sequence, id) < (?, ?) ORDER BY sequence DESC, id DESC LIMIT 1",
-            (key, event.rule, event.sequence, event.id)).fetchone()
+        row = (
+            self._registry.has_waits
+            and self._state.db.execute(
+                f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = {AWAITING} AND "
+                "(sequence, id) < (?, ?) ORDER BY sequence DESC, id DESC LIMIT 1",
+                (key, event.rule, event.sequence, event.id),
+            ).fetchone()
+        )
         return self._get(row[0]) if row else None
 
     def _may_follow(self, event: Event, awaiting: Event) -> bool:
@@ -176,15 +198,18 @@ class EventOrder:
 
     def _rules(self, kind: _Kind, key: int | str) -> Iterator[str]:
         rule = ""
-        while row := self._state.db.execute(f"SELECT rule FROM {kind.events} WHERE {kind.waiting} AND rule > ? "
-                                            "ORDER BY rule LIMIT 1", (key, rule)).fetchone():
+        while row := self._state.db.execute(
+            f"SELECT rule FROM {kind.events} WHERE {kind.waiting} AND rule > ? ORDER BY rule LIMIT 1", (key, rule)
+        ).fetchone():
             yield (rule := row[0])
 
     def _obstacle(self, kind: _Kind, key: int | str, first: Event) -> str:
         """Describes what keeps the first event of a queue from running, or returns ""."""
         if row := self._state.db.execute(
-                f"SELECT name FROM held CROSS JOIN inodes USING (id) WHERE {kind.held} = ? AND id < ? AND uid = ? AND "
-                "session > 0 ORDER BY id LIMIT 1", (key, first.sequence, first.tree)).fetchone():
+            f"SELECT name FROM held CROSS JOIN inodes USING (id) WHERE {kind.held} = ? AND id < ? AND uid = ? AND "
+            "session > 0 ORDER BY id LIMIT 1",
+            (key, first.sequence, first.tree),
+        ).fetchone():
             return f"the inspection of {text_of(row[0])}"
         if (awaiting := self._awaiting(kind, key, first)) and (kind is _LANE or not self._may_follow(first, awaiting)):
             return f"event {awaiting.id}"

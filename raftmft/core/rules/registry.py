@@ -52,12 +52,24 @@ MAX_ALIKE = 1000
 SPECS_EXAMINED = 16
 """How many stored definitions each change of a rule examines, to delete those that are no longer needed."""
 _SPEC_CURSOR = "rule_spec_cursor"
-_UNUSED_SPEC = ("NOT EXISTS (SELECT 1 FROM rules WHERE version = rule_specs.version) AND "
-                "NOT EXISTS (SELECT 1 FROM events WHERE version = rule_specs.version) AND "
-                f"NOT EXISTS (SELECT 1 FROM events WHERE version <= -{MAX_PARTS} * rule_specs.version AND "
-                f"version > -{MAX_PARTS} * (rule_specs.version + 1))")
-READ_HERE: dict[str, Any] = {"on": [], "enabled": True, "users": [], "groups": [], "folders": [], "names": "",
-                             "min_bytes": 0, "max_bytes": 0, "networks": "", "actions": []}
+_UNUSED_SPEC = (
+    "NOT EXISTS (SELECT 1 FROM rules WHERE version = rule_specs.version) AND "
+    "NOT EXISTS (SELECT 1 FROM events WHERE version = rule_specs.version) AND "
+    f"NOT EXISTS (SELECT 1 FROM events WHERE version <= -{MAX_PARTS} * rule_specs.version AND "
+    f"version > -{MAX_PARTS} * (rule_specs.version + 1))"
+)
+READ_HERE: dict[str, Any] = {
+    "on": [],
+    "enabled": True,
+    "users": [],
+    "groups": [],
+    "folders": [],
+    "names": "",
+    "min_bytes": 0,
+    "max_bytes": 0,
+    "networks": "",
+    "actions": [],
+}
 COUNTS = ("waiting", "failed", "done", "missed", "loops")
 """The counters of a rule: its events in each state, those that were missed because the queue was full, and those that
 were not created because the rule itself had caused them.
@@ -86,7 +98,8 @@ def sent_names_of(facts: Facts) -> list[bytes]:
 def is_marker(spec: dict[str, Any], facts: Facts) -> bool:
     """Returns whether a file's name is that of the marker of a rule's batches."""
     return bool(spec.get("batch_marker") and facts["name"]) and compiled(str(spec["batch_marker"])).fits_renamed(
-        split(facts["name"])[0], sent_names_of(facts))
+        split(facts["name"])[0], sent_names_of(facts)
+    )
 
 
 def with_sent_names(facts: Facts, sent: Sequence[bytes]) -> Facts:
@@ -101,8 +114,9 @@ class RuleRegistry:
         self._settings, self._sent_names = settings, SentNames(state, settings)
         self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
         self.all = RuleStore(profiles.catalog)
-        self.lookup = Lookup(state, settings, "rule", lambda: (
-            (rule.name, _keys(rule.spec)) for rule in self.all.values()))
+        self.lookup = Lookup(
+            state, settings, "rule", lambda: ((rule.name, _keys(rule.spec)) for rule in self.all.values())
+        )
         self.has = cache(lambda trigger: self.exist and self.lookup.first(scope_of(trigger)) is not None)
         """Returns whether an enabled rule has this trigger."""
         self.handlers: Handlers = {RuleSet: self.set}
@@ -159,8 +173,11 @@ class RuleRegistry:
         file_name = None
         with suppress(ValueError):  # a clipped name may end within an escape sequence
             file_name = None if any_name else bytes_of(facts["name"]).lower()
-        senders = [("", ""), ("user", facts["user"]), *[("group", group)
-                                                        for group in self._profiles.groups_of(facts["user"])]]
+        senders = [
+            ("", ""),
+            ("user", facts["user"]),
+            *[("group", group) for group in self._profiles.groups_of(facts["user"])],
+        ]
         file_names = [file_name, *(sent.lower() for sent in sent_names_of(facts))]
         bases = [(trigger, *sender, folder) for sender in senders for folder in {"", facts["folder"]}]
         scopes = {scope_of(*base) for base in bases}
@@ -181,16 +198,19 @@ class RuleRegistry:
         if source and not self.has(SCOPED):
             return []
         directory = self.directory(facts)
-        return [rule for rule in self.candidates(trigger, facts, any_name=True, below=True)
-                if selection_of(rule.spec).reaches(directory, source)
-                and not self.unmet(without(rule, *SELECTION, *SIZES), facts)]
+        return [
+            rule
+            for rule in self.candidates(trigger, facts, any_name=True, below=True)
+            if selection_of(rule.spec).reaches(directory, source)
+            and not self.unmet(without(rule, *SELECTION, *SIZES), facts)
+        ]
 
     def marked(self, trigger: str, subject: str) -> list[Rule]:
         """Like `on`, but may omit the rules that have no mark for a subject."""
         if not self.lookup.is_replicated:
             return self.on(trigger)
         rows = self._rows("SELECT rule FROM rule_marks WHERE subject = ? AND mark != 0 ORDER BY rule", subject)
-        return [self.all[name] for name, in rows if trigger in triggers_of(self.all[name].spec)]
+        return [self.all[name] for (name,) in rows if trigger in triggers_of(self.all[name].spec)]
 
     def matching(self, trigger: str, facts: Facts) -> list[Rule]:
         """Returns the enabled rules that have this trigger and whose conditions match the facts."""
@@ -207,7 +227,8 @@ class RuleRegistry:
             ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
             ("min_bytes", lambda least: facts["size"] >= least),
             ("max_bytes", lambda most: facts["size"] <= most),
-            ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"]))))
+            ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"]))),
+        )
         for condition, holds in conditions:
             if condition == "min_bytes" and (unmet := self._unselected(spec, facts)):  # `rule test` shows this order
                 return unmet
@@ -245,8 +266,15 @@ class RuleRegistry:
         if path and not file:
             profile = self._profiles.get(user)
             file = (profile and profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))) or f"/{user}{path}"
-        facts = {"user": user, "address": address, "path": path, "file": file, "name": path.rpartition("/")[2],
-                 "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
+        facts = {
+            "user": user,
+            "address": address,
+            "path": path,
+            "file": file,
+            "name": path.rpartition("/")[2],
+            "folder": file.split("/")[1][1:] if file.startswith("/:") else "",
+            "size": size,
+        }
         return with_sent_names(facts, self._sent_names.of_location(file))
 
     def protocol_facts(self, session: int | None, protocol: str | None = None) -> Facts:
@@ -293,8 +321,11 @@ class RuleRegistry:
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
         if before is not None and self.all.revision(before) != command.version:
-            raise (Refuse(Code.CONFLICT, f"the rule {name} was changed meanwhile; try again") if command.version
-                   else Refuse(Code.EXISTS, f"the rule {name} exists already"))
+            raise (
+                Refuse(Code.CONFLICT, f"the rule {name} was changed meanwhile; try again")
+                if command.version
+                else Refuse(Code.EXISTS, f"the rule {name} exists already")
+            )
         if not command.spec:
             self._remove(name)
         elif user_name_problem(name) is not None:
@@ -305,8 +336,11 @@ class RuleRegistry:
             _check(command.spec, self._settings.level)
             self.index(name, json.loads(command.spec))
             state.db.execute("INSERT INTO rule_specs VALUES (?,?)", (state.index, command.spec))
-            state.db.execute("INSERT INTO rules (name, version, since_ms) VALUES (?1,?2,?3) ON CONFLICT (name) DO "
-                             "UPDATE SET version = ?2, since_ms = ?3", (name, state.index, state.stamp_ms))
+            state.db.execute(
+                "INSERT INTO rules (name, version, since_ms) VALUES (?1,?2,?3) ON CONFLICT (name) DO "
+                "UPDATE SET version = ?2, since_ms = ?3",
+                (name, state.index, state.stamp_ms),
+            )
         self._delete_unused_specs(before.version if before else 0)
         self._record(command, before)
         self.forget()
@@ -316,20 +350,31 @@ class RuleRegistry:
         """Replaces the keys of a rule. Raises Refuse(LIMIT)."""
         self.lookup.put(name, _keys(spec))
         if self.lookup.is_crowded(condition_keys(spec), MAX_ALIKE):
-            raise Refuse(Code.LIMIT, f"{MAX_ALIKE} other rules are already checked for the same operations; limit "
-                                     "this one to a user, a group, a folder, or names with a fixed beginning")
+            raise Refuse(
+                Code.LIMIT,
+                f"{MAX_ALIKE} other rules are already checked for the same operations; limit "
+                "this one to a user, a group, a folder, or names with a fixed beginning",
+            )
 
     def _delete_unused_specs(self, replaced: int) -> None:
         if self._settings.level < RELEASE_0_4:
-            self._rows("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
-                       "(SELECT 1 FROM events WHERE version = rule_specs.version)")
+            self._rows(
+                "DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
+                "(SELECT 1 FROM events WHERE version = rule_specs.version)"
+            )
             return
-        versions = [version for version, in self._rows(
-            "SELECT version FROM rule_specs WHERE version > ? ORDER BY version LIMIT ?",
-            self._settings.get(_SPEC_CURSOR, 0), SPECS_EXAMINED)]
+        versions = [
+            version
+            for (version,) in self._rows(
+                "SELECT version FROM rule_specs WHERE version > ? ORDER BY version LIMIT ?",
+                self._settings.get(_SPEC_CURSOR, 0),
+                SPECS_EXAMINED,
+            )
+        ]
         self._settings.put(_SPEC_CURSOR, versions[-1] if len(versions) == SPECS_EXAMINED else 0)
-        self._state.for_ids(f"DELETE FROM rule_specs WHERE {_UNUSED_SPEC} AND version IN ({{ids}})",
-                            [replaced, *versions])
+        self._state.for_ids(
+            f"DELETE FROM rule_specs WHERE {_UNUSED_SPEC} AND version IN ({{ids}})", [replaced, *versions]
+        )
 
     def _record(self, command: RuleSet, before: Rule | None) -> None:
         if self._settings.level >= SAFE_TRASH:
@@ -344,8 +389,11 @@ class RuleRegistry:
     def _remove(self, name: str) -> None:
         counts = self.counts(name)
         if left := counts["waiting"] + counts["failed"]:
-            raise Refuse(Code.CONFLICT, f"{left} of its events are not done; disable the rule and wait, or first run "
-                                        f"raftmft event drop --rule {clipped(name)} --waiting")
+            raise Refuse(
+                Code.CONFLICT,
+                f"{left} of its events are not done; disable the rule and wait, or first run "
+                f"raftmft event drop --rule {clipped(name)} --waiting",
+            )
         self._rows("DELETE FROM rules WHERE name = ?", name)
         self._rows("DELETE FROM rule_marks WHERE rule = ?", name)
         # Finished events are limited in number, unlike the waiting events of all other rules.
@@ -355,8 +403,11 @@ class RuleRegistry:
 
 
 def _keys(spec: dict[str, Any]) -> list[Key]:
-    return [*map(key_of, triggers_of(spec)), *condition_keys(spec),
-            *(selection_of(spec).kind_keys if spec["enabled"] else ())]
+    return [
+        *map(key_of, triggers_of(spec)),
+        *condition_keys(spec),
+        *(selection_of(spec).kind_keys if spec["enabled"] else ()),
+    ]
 
 
 def _check(text: str, level: int) -> None:

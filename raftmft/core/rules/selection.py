@@ -36,8 +36,11 @@ class Directory:
         inside = self.path[1:]
         roots = self._profiles.division(self._folder).mounted_above(inside) if self._profiles else []
         if self._profile:  # the uploader of a pending file may have been removed (inspection/uploaders.py)
-            roots += [mount.below for mount in self._profile.view.mounts.values()
-                      if mount.folder == self._folder and inside[:len(mount.below)] == mount.below]
+            roots += [
+                mount.below
+                for mount in self._profile.view.mounts.values()
+                if mount.folder == self._folder and inside[: len(mount.below)] == mount.below
+            ]
         return [inside[depth:] for depth in sorted({0, *map(len, roots)})]
 
     def contains_roots(self) -> bool:
@@ -52,8 +55,9 @@ class Directory:
         paths = [("", self.path), *((".", path) for path in (self.from_roots() if relative else ()))]
         if relative and below and self.contains_roots():
             paths.append((".", ()))
-        above = [_key(start, path[:depth]) for start, path in paths
-                 for depth in range(min(len(path), MAX_KEY_NAMES) + 1)]
+        above = [
+            _key(start, path[:depth]) for start, path in paths for depth in range(min(len(path), MAX_KEY_NAMES) + 1)
+        ]
         found = set[bytes]()
         for base in bases:
             found.update(scope_of(*base, key) for key in above)
@@ -83,17 +87,22 @@ class Selection:
     def reaches(self, directory: Directory, source: Directory | None = None) -> bool:
         """Returns whether a file below a directory can be selected, and was not if the directory was at `source`."""
         wanted = self.selector.directory
-        if any(len(path) < len(wanted) and path == wanted[:len(path)] for path in self._paths(directory)) or (
-                self._is_relative and directory.contains_roots()):
+        if any(len(path) < len(wanted) and path == wanted[: len(path)] for path in self._paths(directory)) or (
+            self._is_relative and directory.contains_roots()
+        ):
             return True
         return bool(self._inside(directory)) and (
-            source is None or all(map(self.selector.excludes_paths_below, self._inside(source))))
+            source is None or all(map(self.selector.excludes_paths_below, self._inside(source)))
+        )
 
     def _inside(self, directory: Directory) -> list[Path]:
         """Returns a directory's path from each selected directory that contains it and does not exclude it."""
         depth = len(self.selector.directory)
-        return [path[depth:] for path in self._paths(directory)
-                if path[:depth] == self.selector.directory and not self.selector.excludes(path[depth:])]
+        return [
+            path[depth:]
+            for path in self._paths(directory)
+            if path[:depth] == self.selector.directory and not self.selector.excludes(path[depth:])
+        ]
 
     def _paths(self, directory: Directory) -> list[Path]:
         if self._is_relative:

@@ -70,7 +70,7 @@ class RuleStore(Mapping[str, Rule]):
         return names_in(self._rows, "rules")
 
     def __len__(self) -> int:
-        return sum(count for count, in self._rows("SELECT count(*) FROM rules"))
+        return sum(count for (count,) in self._rows("SELECT count(*) FROM rules"))
 
     def __bool__(self) -> bool:
         return bool(self._rows("SELECT 1 FROM rules LIMIT 1"))
@@ -89,7 +89,7 @@ class RuleStore(Mapping[str, Rule]):
         if self._catalog.level < RELEASE_0_5 or not rule.version:
             return rule.version
         rows = self._rows("SELECT renamed_at FROM rules WHERE name = ?", rule.name)
-        return max([rule.version, *(int(index) for index, in rows)])
+        return max([rule.version, *(int(index) for (index,) in rows)])
 
     def containing(self, text: str) -> Iterator[Rule]:
         """Yields the rules whose JSON contains a text. This scans all rules, so call it in a thread."""
@@ -124,9 +124,11 @@ def failure_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 def failure_parts(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Splits a rule's failure actions into the parts that run as separate events (failures.py), each like a rule."""
-    actions = all_actions(spec)[len(spec["actions"]):][:MAX_PARTS - 1]
-    parts = [[action for action in actions if kind_of(action) not in NOTIFICATIONS],
-             *([action] for action in actions if kind_of(action) in NOTIFICATIONS)]
+    actions = all_actions(spec)[len(spec["actions"]) :][: MAX_PARTS - 1]
+    parts = [
+        [action for action in actions if kind_of(action) not in NOTIFICATIONS],
+        *([action] for action in actions if kind_of(action) in NOTIFICATIONS),
+    ]
     return [failure_spec(spec) | {"actions": part} for part in parts]
 
 
@@ -165,5 +167,9 @@ def condition_keys(spec: Mapping[str, Any]) -> list[Key]:
         if len(triggers) * prod(len(values) or 1 for values in conditions) > MAX_KEYS:
             longest.clear()
     path = selection_of(spec).key_parts
-    return [(scope_of(trigger, *sender, folder, *path), prefix) for trigger, sender, folder, prefix in product(
-        triggers, senders or [("", "")], folders or [""], prefixes or [b""])]
+    return [
+        (scope_of(trigger, *sender, folder, *path), prefix)
+        for trigger, sender, folder, prefix in product(
+            triggers, senders or [("", "")], folders or [""], prefixes or [b""]
+        )
+    ]

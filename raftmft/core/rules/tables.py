@@ -213,25 +213,37 @@ _LEVEL_14 = (
 )
 
 LAYOUTS = {
-    AUTOMATION: Layout(_LEVEL_5, [
-        Table("rules", "name", 11, is_configuration=True, is_rehearsed=True),
-        Table("rule_specs", "version", 12, is_configuration=True, is_rehearsed=True),
-        Table("rule_marks", "rule, subject", 13, is_configuration=False, is_rehearsed=True),
-        Table("events", "id", 14, is_configuration=False, is_rehearsed=False),
-        Table("unclosed", "upload", 15, is_configuration=False, is_rehearsed=False)]),
-    EVENT_ORDER: Layout(_LEVEL_6, [
-        Table("tombstones", "uid, parent, name", 2, is_configuration=False, is_rehearsed=False),
-        Table("event_results", "event, step", 4, is_configuration=False, is_rehearsed=False)]),
+    AUTOMATION: Layout(
+        _LEVEL_5,
+        [
+            Table("rules", "name", 11, is_configuration=True, is_rehearsed=True),
+            Table("rule_specs", "version", 12, is_configuration=True, is_rehearsed=True),
+            Table("rule_marks", "rule, subject", 13, is_configuration=False, is_rehearsed=True),
+            Table("events", "id", 14, is_configuration=False, is_rehearsed=False),
+            Table("unclosed", "upload", 15, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
+    EVENT_ORDER: Layout(
+        _LEVEL_6,
+        [
+            Table("tombstones", "uid, parent, name", 2, is_configuration=False, is_rehearsed=False),
+            Table("event_results", "event, step", 4, is_configuration=False, is_rehearsed=False),
+        ],
+    ),
     SAFE_TRASH: Layout(_LEVEL_7),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one", is_configuration=False, is_rehearsed=True)]),
-    RELEASE_0_5: Layout(_LEVEL_14, [
-        Table("deliveries", "place, arrival, event", is_configuration=False, is_rehearsed=False),
-        Table("delivery_totals", "one", is_configuration=False, is_rehearsed=True),
-        Table("superseded", "event, step", is_configuration=False, is_rehearsed=False),
-        Table("batches", "event", is_configuration=False, is_rehearsed=False),
-        Table("batch_names", "event, name", is_configuration=False, is_rehearsed=False),
-        Table("batch_gaps", "event, name", is_configuration=False, is_rehearsed=False),
-        Table("destinations", "name", is_configuration=False, is_rehearsed=True),
-        Table("event_files", "event, step, position", is_configuration=False, is_rehearsed=False),
-        Table("event_leftovers", "event", is_configuration=False, is_rehearsed=False)]),
+    RELEASE_0_5: Layout(
+        _LEVEL_14,
+        [
+            Table("deliveries", "place, arrival, event", is_configuration=False, is_rehearsed=False),
+            Table("delivery_totals", "one", is_configuration=False, is_rehearsed=True),
+            Table("superseded", "event, step", is_configuration=False, is_rehearsed=False),
+            Table("batches", "event", is_configuration=False, is_rehearsed=False),
+            Table("batch_names", "event, name", is_configuration=False, is_rehearsed=False),
+            Table("batch_gaps", "event, name", is_configuration=False, is_rehearsed=False),
+            Table("destinations", "name", is_configuration=False, is_rehearsed=True),
+            Table("event_files", "event, step, position", is_configuration=False, is_rehearsed=False),
+            Table("event_leftovers", "event", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
 }

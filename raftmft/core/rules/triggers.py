@@ -38,13 +38,31 @@ from raftmft.text.display import clipped
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN = "download", "quota", "expiry", "member-down"
 BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
 UPLOAD_FAILED, LINK_USED = "upload-failed", "link-used"
-_OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
-              "login": "login", "login_refused": "login-refused", kinds.UPLOAD_FAILED: UPLOAD_FAILED,
-              kinds.SHARE_LINK: LINK_USED}
+_OF_RECORD = {
+    "publish": UPLOAD,
+    "read_end": DOWNLOAD,
+    "remove": "delete",
+    "rename": RENAME,
+    "mkdir": "mkdir",
+    "login": "login",
+    "login_refused": "login-refused",
+    kinds.UPLOAD_FAILED: UPLOAD_FAILED,
+    kinds.SHARE_LINK: LINK_USED,
+}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
-TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE,
-            ACTION_FAILED, SCHEDULE)
+TRIGGERS = (
+    *_OF_RECORD.values(),
+    INSPECT,
+    QUOTA,
+    EXPIRY,
+    MEMBER_DOWN,
+    BACKUP_FAILED,
+    FILE_MISSED,
+    FILE_LATE,
+    ACTION_FAILED,
+    SCHEDULE,
+)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
 REWOUND = "schedule rewound"
@@ -117,22 +135,32 @@ class Triggers:
             trigger = UPLOAD
         elif not self._fresh.is_on and trigger == UPLOAD and path.endswith(LEVEL_5_SUFFIXES):
             return "", {}
-        facts = self._registry.facts(user=record["user"] or "", address=record["address"], path=path,
-                                     size=record["size"] or 0,
-                                     file="" if before or not path else record["target"] or "")
+        facts = self._registry.facts(
+            user=record["user"] or "",
+            address=record["address"],
+            path=path,
+            size=record["size"] or 0,
+            file="" if before or not path else record["target"] or "",
+        )
         if trigger not in (LINK_USED, UPLOAD_FAILED) and self._namespace.profiles.is_private(facts["file"]):
             return "", facts
         is_refusal = kind == "login_refused"
-        detail = record["outcome"] if is_failure or is_refusal else "" if path else (
-            record["target"] or record["outcome"])
+        detail = (
+            record["outcome"] if is_failure or is_refusal else "" if path else (record["target"] or record["outcome"])
+        )
         if trigger == LINK_USED:
             detail = record["outcome"].removeprefix("ok: ")
         protocol = protocol_of_refusal(record) if is_refusal else record.get("protocol")  # `rule test` provides it
         facts |= self._registry.protocol_facts(record["session"], protocol)
         if kind == "login" and facts.get("protocol") == PULL:  # a job's session is not a login of its user
             return "", {}
-        return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
-                         "detail": detail}
+        return trigger, {
+            **facts,
+            "before": before,
+            "digest": record["digest"] or "",
+            "member": record["member"] or "",
+            "detail": detail,
+        }
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
@@ -221,8 +249,9 @@ class Triggers:
             if (mark := self._events.mark(rule.name, subject)) > command.due_ms:
                 self._events.set_mark(rule.name, REWOUND, mark)
                 self._events.set_mark(rule.name, subject, command.due_ms)
-            self._state.db.execute("UPDATE rules SET since_ms = min(since_ms, ?) WHERE name = ?",
-                                   (command.due_ms, rule.name))
+            self._state.db.execute(
+                "UPDATE rules SET since_ms = min(since_ms, ?) WHERE name = ?", (command.due_ms, rule.name)
+            )
             self._registry.all.forget()
         return {}
 
@@ -232,6 +261,7 @@ class Triggers:
         A sender who reopens an empty, fresh upload had not finished it, so its delayed events are withdrawn, and the
         value has "told_at_close". The events are created again if the sender closes the file unchanged.
         """
+
         def begin(command: BeginUpload) -> dict[str, Any]:
             value = handler(command)
             if not (file := value["file"]):
@@ -244,36 +274,50 @@ class Triggers:
                 return value
             self._await_close(value["upload"], {**facts, "rules": [event.rule for event in withdrawn]})
             return value | {"told_at_close": True}
+
         return begin
 
     def publishing(self, handler: Handler) -> Handler:
         """Wraps the Publish handler, to defer the upload event of a file that stays open. The value then has
         "told_at_close", which means that the later CLOSE must be committed even if nothing more is written.
         """
+
         def publish(command: Publish) -> dict[str, Any]:
             self._synced = command.upload if command.goes_on and (self._registry.has(UPLOAD) or self.observer) else 0
             try:
                 return handler(command) | ({"told_at_close": True} if self._synced else {})
             finally:
                 self._synced = 0
+
         return publish
 
     def ending(self, handler: Handler) -> Handler:
         """Wraps the EndUpload handler. Without `keep`, the command is a CLOSE, and creates any deferred events."""
+
         def end(command: EndUpload) -> dict[str, Any]:
-            if (self._registry.exist or self.observer) and not command.keep and (row := self._state.db.execute(
-                    "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
-                    "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
+            if (
+                (self._registry.exist or self.observer)
+                and not command.keep
+                and (
+                    row := self._state.db.execute(
+                        "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
+                        "JOIN uploads u ON u.id = upload WHERE upload = ?",
+                        (command.upload,),
+                    ).fetchone()
+                )
+            ):
                 if self._fresh.is_on:
                     self._closed(json.loads(row[0]), row[1] or 0)
                 else:
                     self.fire(UPLOAD, json.loads(row[0]), row[1] or 0)
             return handler(command)
+
         return end
 
     def _await_close(self, upload: int, facts: Facts) -> None:
-        self._state.db.execute("INSERT OR REPLACE INTO unclosed VALUES (?,?)",
-                               (upload, json.dumps(facts, sort_keys=True)))
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO unclosed VALUES (?,?)", (upload, json.dumps(facts, sort_keys=True))
+        )
 
     def _closed(self, facts: Facts, file: int) -> None:
         self.uploads.closed(facts, file)
@@ -287,9 +331,18 @@ class Triggers:
         """
         db, select = self._state.db, "SELECT id, size, digest FROM inodes WHERE version > 0 AND"
         try:
-            row = (db.execute(f"{select} version = ?", (self._state.index,)) if kind == "publish" else db.execute(
-                f"{select} id = ?", (self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]),
-                                                          follow=False).inode,))).fetchone()
+            row = (
+                db.execute(f"{select} version = ?", (self._state.index,))
+                if kind == "publish"
+                else db.execute(
+                    f"{select} id = ?",
+                    (
+                        self._namespace.find(
+                            facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False
+                        ).inode,
+                    ),
+                )
+            ).fetchone()
         except Refuse:
             return 0
         if row is not None and kind in (RENAME, LINK):

@@ -50,8 +50,11 @@ class UploadEvents:
         """
         if (unmet := self._registry.unmet(rule, facts)) or not self._is_temporary(facts):
             return unmet
-        asked = ",".join(pattern for pattern in f"{rule.spec['names']},{rule.spec.get('batch_marker', '!')}".split(",")
-                         if not pattern.startswith("!") and self._fresh.is_temporary(pattern.encode()))
+        asked = ",".join(
+            pattern
+            for pattern in f"{rule.spec['names']},{rule.spec.get('batch_marker', '!')}".split(",")
+            if not pattern.startswith("!") and self._fresh.is_temporary(pattern.encode())
+        )
         spec = {**rule.spec, "names": asked, "batch_marker": ""}
         is_asked = asked and not self._registry.unmet(rule._replace(spec=spec), facts)
         return "" if is_asked else "upload.temporary_names"
@@ -84,8 +87,11 @@ class UploadEvents:
         """
         only = facts.pop("rules", None)
         delay_ms = self.delay_ms(file, bytes_of(facts["name"]), facts["size"])
-        rules = [rule for rule in self._registry.candidates(UPLOAD, facts)
-                 if (only is None or rule.name in only) and not self.unmet(rule, facts)]
+        rules = [
+            rule
+            for rule in self._registry.candidates(UPLOAD, facts)
+            if (only is None or rule.name in only) and not self.unmet(rule, facts)
+        ]
         for rule in rules:
             self._events.add(rule, UPLOAD, facts, file, delay_ms)
         if rules:
@@ -115,8 +121,11 @@ class UploadEvents:
         """Creates the upload events of scoped rules for a file that a client has linked, or that a rule has moved
         within its tree. Returns those rules.
         """
-        rules = [rule for rule in (self._registry.candidates(UPLOAD, facts) if self._registry.has(SCOPED) else ())
-                 if is_scoped(rule.spec) and self.is_arrival(rule, facts)]
+        rules = [
+            rule
+            for rule in (self._registry.candidates(UPLOAD, facts) if self._registry.has(SCOPED) else ())
+            if is_scoped(rule.spec) and self.is_arrival(rule, facts)
+        ]
         for rule in rules:
             self._events.add(rule, UPLOAD, self._stamped(rule, facts), file)
         return {rule.name for rule in rules}
@@ -136,13 +145,21 @@ class UploadEvents:
         fresh = self._fresh.get(file)
         is_fresh = fresh is not None and fresh.uid == self._namespace.view(facts["user"]).uid
         withdrawn = set[str]()
-        if is_fresh and before["folder"] == facts["folder"] and self._fresh.names.is_provisional(
-                bytes_of(before["name"])):
+        if (
+            is_fresh
+            and before["folder"] == facts["folder"]
+            and self._fresh.names.is_provisional(bytes_of(before["name"]))
+        ):
             withdrawn = {event.rule for event in self._events.withdraw(file)}
-        rules = [rule for rule in self._registry.candidates(UPLOAD, facts)
-                 if (self._arrives(rule, before, facts, is_fresh)
-                     and not (is_scoped(rule.spec) and self._is_still_at(before["file"], file)))
-                 or (rule.name in withdrawn and not self.unmet(rule, facts))]
+        rules = [
+            rule
+            for rule in self._registry.candidates(UPLOAD, facts)
+            if (
+                self._arrives(rule, before, facts, is_fresh)
+                and not (is_scoped(rule.spec) and self._is_still_at(before["file"], file))
+            )
+            or (rule.name in withdrawn and not self.unmet(rule, facts))
+        ]
         for rule in rules:
             self._events.add(rule, UPLOAD, self._stamped(rule, facts), file)
         return {rule.name for rule in rules}
@@ -152,8 +169,9 @@ class UploadEvents:
         new name. Returns whether the file has such an event.
         """
         db = self._state.db
-        rows = db.execute("SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = +? AND file > 0",
-                          (file,)).fetchall()
+        rows = db.execute(
+            "SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = +? AND file > 0", (file,)
+        ).fetchall()
         for upload, text in rows:
             moved = {**json.loads(text), **{key: facts[key] for key in ("path", "file", "name", "folder")}}
             db.execute("UPDATE unclosed SET facts = ? WHERE upload = ?", (json.dumps(moved, sort_keys=True), upload))
@@ -167,8 +185,11 @@ class UploadEvents:
         rules = self._registry.reaching(UPLOAD, facts, source)
         files = self.moved_files(facts, source, directory) if rules else []
         for rule in rules:
-            arrivals = [(self._stamped(rule, after), file) for after, before, file in files
-                        if self._arrives(rule, before, after, False)]
+            arrivals = [
+                (self._stamped(rule, after), file)
+                for after, before, file in files
+                if self._arrives(rule, before, after, False)
+            ]
             if arrivals:
                 self._events.add_all(rule, UPLOAD, arrivals)
                 notified.add(rule.name)
@@ -199,8 +220,10 @@ class UploadEvents:
         while directories and len(files) < MAX_MOVED and names_left:
             parent, path = directories.pop()
             for name, inode, kind, version, size, digest in self._state.db.execute(
-                    "SELECT name, id, i.kind, version, size, digest FROM dentries JOIN inodes i ON id = inode "
-                    "WHERE parent = ? ORDER BY name LIMIT ?", (parent, names_left)):
+                "SELECT name, id, i.kind, version, size, digest FROM dentries JOIN inodes i ON id = inode "
+                "WHERE parent = ? ORDER BY name LIMIT ?",
+                (parent, names_left),
+            ):
                 names_left -= 1
                 if kind == DIRECTORY:
                     directories.append((inode, f"{path}/{text_of(name)}"))
@@ -209,8 +232,13 @@ class UploadEvents:
         return files
 
     def _before(self, facts: Facts) -> Facts:
-        before = self._registry.facts(user=facts["user"], address=facts["address"], path=facts["before"],
-                                      size=facts["size"], file=facts["before"] if "chain" in facts else "")
+        before = self._registry.facts(
+            user=facts["user"],
+            address=facts["address"],
+            path=facts["before"],
+            size=facts["size"],
+            file=facts["before"] if "chain" in facts else "",
+        )
         return before | self._registry.protocol_facts(None, facts.get("protocol"))
 
     def _is_temporary(self, facts: Facts) -> bool:

@@ -42,10 +42,14 @@ class Waits:
 
     def overdue(self, now_ms: int) -> Event | None:
         """Returns an event whose time is up, or whose wait began in the future of a clock that was set back."""
-        row = self._registry.has_waits and self._state.db.execute(
-            f"SELECT id FROM {_AWAITING} AND due_ms <= ?1 UNION ALL SELECT id FROM (SELECT id, due_ms, delay_ms FROM "
-            f"{_AWAITING} ORDER BY due_ms DESC LIMIT 1) WHERE due_ms - delay_ms > ?1 + ?2 LIMIT 1",
-            (now_ms, 2 * MAX_DELAY_MS)).fetchone()
+        row = (
+            self._registry.has_waits
+            and self._state.db.execute(
+                f"SELECT id FROM {_AWAITING} AND due_ms <= ?1 UNION ALL SELECT id FROM (SELECT id, due_ms, delay_ms FROM "
+                f"{_AWAITING} ORDER BY due_ms DESC LIMIT 1) WHERE due_ms - delay_ms > ?1 + ?2 LIMIT 1",
+                (now_ms, 2 * MAX_DELAY_MS),
+            ).fetchone()
+        )
         return self._events.get(row[0]) if row else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -54,10 +58,20 @@ class Waits:
         events = self._events
         self._registry.note_wait()
         wait = wait._replace(has_more_files=bool(events.files.next_item(event, wait.result)))
-        self._attempts.record(events.with_result(event, wait.result) or event, wait.action,
-                              ActionResult(SENT, f"waiting for {wait.text}"))
-        events.end_turn(event, WAITING, blocked=AWAITING, awaits=json.dumps(wait), destination="", attempts=0, error="",
-                        due_ms=self._state.stamp_ms + timeout_ms, delay_ms=timeout_ms)
+        self._attempts.record(
+            events.with_result(event, wait.result) or event, wait.action, ActionResult(SENT, f"waiting for {wait.text}")
+        )
+        events.end_turn(
+            event,
+            WAITING,
+            blocked=AWAITING,
+            awaits=json.dumps(wait),
+            destination="",
+            attempts=0,
+            error="",
+            due_ms=self._state.stamp_ms + timeout_ms,
+            delay_ms=timeout_ms,
+        )
 
     def complete(self, event: Event, answer: str) -> None:
         """Lets the event go on. If it had failed, its unfinished failure actions are cancelled as by a retry."""

@@ -37,11 +37,14 @@ class RulesDomain:
 
     def with_triggers(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""
-        return {BeginUpload: self.block_events.beginning(self.triggers.beginning(inner[BeginUpload])),
-                Publish: self.triggers.publishing(inner[Publish]),
-                EndUpload: self.triggers.ending(inner[EndUpload])}
+        return {
+            BeginUpload: self.block_events.beginning(self.triggers.beginning(inner[BeginUpload])),
+            Publish: self.triggers.publishing(inner[Publish]),
+            EndUpload: self.triggers.ending(inner[EndUpload]),
+        }
 
     def with_move_budget(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of a rename, which limit the work that one move may cause."""
-        return MoveBudget(self._context.state, self._context.settings, self._namespace, self.registry, self.triggers,
-                          inner).handlers
+        return MoveBudget(
+            self._context.state, self._context.settings, self._namespace, self.registry, self.triggers, inner
+        ).handlers

@@ -28,9 +28,11 @@ from raftmft.text.display import clipped
 
 KEY, PASSWORD, KEEP = "key", "password", "keep"
 """The choices of an invited user. KEEP only adds the second factor to the existing credentials."""
-_NOT_OFFERED = {KEY: "this account cannot use an SSH key; choose a password",
-                PASSWORD: "this account must use an SSH key; submit a public key",
-                KEEP: "submit a public key, or choose a password"}
+_NOT_OFFERED = {
+    KEY: "this account cannot use an SSH key; choose a password",
+    PASSWORD: "this account must use an SSH key; submit a public key",
+    KEEP: "submit a public key, or choose a password",
+}
 
 
 class Acceptance:
@@ -47,8 +49,11 @@ class Acceptance:
         if HTTPS in protocols:
             return []
         has_credential = user.password_hash or (SFTP in protocols and self._users.keys(user.name))
-        offered = {KEEP: has_credential and self._totp.is_outstanding(user.name), KEY: SFTP in protocols,
-                   PASSWORD: protocols == [FTPS] or not self._networks(user)}
+        offered = {
+            KEEP: has_credential and self._totp.is_outstanding(user.name),
+            KEY: SFTP in protocols,
+            PASSWORD: protocols == [FTPS] or not self._networks(user),
+        }
         return [choice for choice, is_offered in offered.items() if is_offered]
 
     def _accept(self, command: InvitationAccept) -> dict[str, Any]:
@@ -74,15 +79,22 @@ class Acceptance:
             self._add_key(user, command.key)
         self._tokens.end_all_of(user.uid)
         what = "SSH key" if choice == KEY else "second factor"
-        self._audit.record("admin", user=user.name, target=f"user set {user.name}: {what}, by {token.kind}",
-                           member=command.member, address=clipped(command.address))
+        self._audit.record(
+            "admin",
+            user=user.name,
+            target=f"user set {user.name}: {what}, by {token.kind}",
+            member=command.member,
+            address=clipped(command.address),
+        )
         return {"sessions": []}
 
     def _add_key(self, user: UserRow, key: str) -> None:
         line, fingerprint, limits = parse_key_line(key)
         if self._state.db.execute(
-                "SELECT 1 FROM user_keys WHERE uid = ?1 AND fingerprint = ?2 UNION ALL SELECT 1 FROM own_keys WHERE "
-                "uid = ?1 AND fingerprint = ?2 AND is_imposed", (user.uid, fingerprint)).fetchone():
+            "SELECT 1 FROM user_keys WHERE uid = ?1 AND fingerprint = ?2 UNION ALL SELECT 1 FROM own_keys WHERE "
+            "uid = ?1 AND fingerprint = ?2 AND is_imposed",
+            (user.uid, fingerprint),
+        ).fetchone():
             raise Refuse(Code.EXISTS, "this key was registered before; create a new key pair")
         if networks := self._networks(user):
             key = with_limits(line, networks, limits.expires_ms or None)

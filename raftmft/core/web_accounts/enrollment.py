@@ -28,8 +28,11 @@ from raftmft.core.wiring import Context
 
 _WHY = "second factor required"
 _IS_SIGNED_IN = f"uid IN (SELECT uid FROM user_sign_ins UNION SELECT uid FROM sessions WHERE protocol = '{HTTPS}')"
-_AFFECTED = {USER: "WHERE name = :name", OPTION: f"WHERE {_IS_SIGNED_IN}",
-             GROUP: f"CROSS JOIN memberships ON user = name WHERE of_group = :name AND {_IS_SIGNED_IN}"}
+_AFFECTED = {
+    USER: "WHERE name = :name",
+    OPTION: f"WHERE {_IS_SIGNED_IN}",
+    GROUP: f"CROSS JOIN memberships ON user = name WHERE of_group = :name AND {_IS_SIGNED_IN}",
+}
 
 
 class Enrollment:

@@ -72,16 +72,20 @@ def check_ttl(ttl_ms: int) -> None:
 class PasswordTokens:
     """Issues, redeems and ends tokens. `sign_in` is the handler of UserSignIn."""
 
-    def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, mail: MailDomain,
-                 sign_in: Handler) -> None:
+    def __init__(
+        self, context: Context, profiles: Profiles, identity: IdentityDomain, mail: MailDomain, sign_in: Handler
+    ) -> None:
         self._state, self._settings, self._options, self._audit = context
         self._profiles, self._identity, self._sign_in = profiles, identity, sign_in
         self._outbox, self._limits = mail.outbox, mail.limits
         guarded = identity.managers.guarded
         self.handlers: Handlers = {
-            c.UserInvite: guarded(self._invite), c.UserInvitationWithdraw: guarded(self._withdraw),
+            c.UserInvite: guarded(self._invite),
+            c.UserInvitationWithdraw: guarded(self._withdraw),
             c.UserInviteOnce: guarded(self._invite_once),
-            c.PasswordResetRequest: self._request_reset, c.PasswordTokenRedeem: self._redeem}
+            c.PasswordResetRequest: self._request_reset,
+            c.PasswordTokenRedeem: self._redeem,
+        }
         identity.users.end_password_tokens = self.end_all_of
         mail.outbox.observers[_ABOUT] = self._mail_changed
 
@@ -91,18 +95,23 @@ class PasswordTokens:
 
     def is_invited(self, user: UserRow) -> bool:
         """Returns whether the user has no password, but an invitation, which may have expired."""
-        return (self._settings.level >= RELEASE_0_5 and not user.password_hash
-                and bool(self._rows("uid = ? AND kind = ?", user.uid, INVITATION)))
+        return (
+            self._settings.level >= RELEASE_0_5
+            and not user.password_hash
+            and bool(self._rows("uid = ? AND kind = ?", user.uid, INVITATION))
+        )
 
     def usable(self, token_hash: str, now_ms: int) -> tuple[TokenRow, UserRow]:
         """Returns a token and its user. Raises Refuse unless it can set the password now."""
         if self._settings.is_paused:
-            raise Refuse(Code.CONFLICT, "passwords cannot be set at the moment; try again later, or ask an "
-                                        "administrator")
+            raise Refuse(
+                Code.CONFLICT, "passwords cannot be set at the moment; try again later, or ask an administrator"
+            )
         for token in self._rows("hash = ? AND expires_ms > ?", token_hash, now_ms):
             user = self._user(token.user)
             is_allowed = token.kind == INVITATION or (
-                self.is_reset_on and self._profiles.allows_self_service(user.name))
+                self.is_reset_on and self._profiles.allows_self_service(user.name)
+            )
             if is_allowed and not self.account_problem(user, now_ms, token.kind):
                 return token, user
         raise Refuse(Code.NOT_FOUND, NOT_VALID)
@@ -138,8 +147,10 @@ class PasswordTokens:
             if not self._profiles.protocols(name):
                 return f"the user {name} may not use any protocol; see raftmft user show --effective"
         elif not self._profiles.allows_protocol(name, HTTPS):
-            return (f"the user {name} may not use the web client; add https to the protocols of the user and of the "
-                    "groups that set any, for example with raftmft user set --protocols sftp,https")
+            return (
+                f"the user {name} may not use the web client; add https to the protocols of the user and of the "
+                "groups that set any, for example with raftmft user set --protocols sftp,https"
+            )
         return ""
 
     def reset_problem(self, user: UserRow, now_ms: int) -> str:
@@ -190,11 +201,19 @@ class PasswordTokens:
         address = self._address_of(user) if command.sealed and not not_sent else ""
         delay_ms = self._count_invitation(address, command) if address else 0
         self.end_all_of(user.uid)
-        token = TokenRow(command.token_hash, INVITATION, user.name, clipped(command.actor),
-                         now_ms + delay_ms + command.ttl_ms, address, "")
+        token = TokenRow(
+            command.token_hash,
+            INVITATION,
+            user.name,
+            clipped(command.actor),
+            now_ms + delay_ms + command.ttl_ms,
+            address,
+            "",
+        )
         self._add(token, user, command.sealed, command.member, delay_ms)
-        self._audit.admin(f"user invite {user.name}: {f'mail to {address}' if address else 'link'}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"user invite {user.name}: {f'mail to {address}' if address else 'link'}", actor=command.actor
+        )
         return {"sent_to": address, "not_sent": not_sent, "expires_ms": token.expires_ms}
 
     def _count_invitation(self, address: str, command: c.UserInvite) -> int:
@@ -228,8 +247,13 @@ class PasswordTokens:
             self._limits.take(limit)
         token = TokenRow(command.token_hash, RESET, user.name, "", now_ms + RESET_MS, self._address_of(user), "")
         self._add(token, user, command.sealed, command.member)
-        self._audit.record("admin", user=user.name, target=f"password reset requested: mail to {token.sent_to}",
-                           member=command.member, address=clipped(command.address))
+        self._audit.record(
+            "admin",
+            user=user.name,
+            target=f"password reset requested: mail to {token.sent_to}",
+            member=command.member,
+            address=clipped(command.address),
+        )
         return {}
 
     def _redeem(self, command: c.PasswordTokenRedeem) -> dict[str, Any]:
@@ -241,9 +265,18 @@ class PasswordTokens:
         ended = self.set_password(token, user, command)
         if self._identity.totp.get(user.name) is not None:
             try:  # A refused code undoes the whole entry, which leaves the token and the password as they were.
-                ended += self._sign_in(c.UserSignIn(
-                    command.member, command.epoch, user.name, command.address, "password+totp", user.credential + 1,
-                    command.step, command.ticket))["sessions"]
+                ended += self._sign_in(
+                    c.UserSignIn(
+                        command.member,
+                        command.epoch,
+                        user.name,
+                        command.address,
+                        "password+totp",
+                        user.credential + 1,
+                        command.step,
+                        command.ticket,
+                    )
+                )["sessions"]
             finally:
                 self._profiles.forget(user.name)
         self.notify(user, command.member)
@@ -258,14 +291,20 @@ class PasswordTokens:
             raise Refuse(Code.CONFLICT, CHANGED_MEANWHILE)
         return token, user
 
-    def set_password(self, token: TokenRow, user: UserRow,
-                     command: c.PasswordTokenRedeem | c.InvitationAccept) -> list[int]:
+    def set_password(
+        self, token: TokenRow, user: UserRow, command: c.PasswordTokenRedeem | c.InvitationAccept
+    ) -> list[int]:
         """Sets the password, which ends the user's tokens, and returns the sessions that ended."""
         fields = {"password_hash": command.password_hash, "must_change_password": False}
         ended = self._identity.config_changes.set_own(user.name, fields)
         ended += self._identity.sessions.end_password_logins(user.uid, "password changed")
-        self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, by {token.kind}",
-                           member=command.member, address=clipped(command.address))
+        self._audit.record(
+            "admin",
+            user=user.name,
+            target=f"user set {user.name}: password, by {token.kind}",
+            member=command.member,
+            address=clipped(command.address),
+        )
         return ended
 
     def notify(self, user: UserRow, member: str) -> None:
@@ -284,20 +323,24 @@ class PasswordTokens:
 
     def with_end_of_all(self, refound: Handler) -> Handler:
         """Wraps the handler of Refound, so that no token outlives a restore or recovery."""
+
         def handler(command: Any) -> dict[str, Any]:
             value = refound(command)
             self._end("1")
             return value
+
         return handler
 
     def sweep(self) -> bool:
         """Deletes expired tokens, and returns True if there may be more. An unsent message remains, as a failure."""
-        expired = self._rows("expires_ms BETWEEN 1 AND ? ORDER BY expires_ms, hash LIMIT ?", self._state.stamp_ms,
-                             EXPIRE_AT_ONCE)
+        expired = self._rows(
+            "expires_ms BETWEEN 1 AND ? ORDER BY expires_ms, hash LIMIT ?", self._state.stamp_ms, EXPIRE_AT_ONCE
+        )
         for token in expired:
             if token.kind == INVITATION and self.is_invited(self._user(token.user)):
-                self._state.db.execute("UPDATE password_tokens SET expires_ms = -expires_ms WHERE hash = ?",
-                                       (token.hash,))
+                self._state.db.execute(
+                    "UPDATE password_tokens SET expires_ms = -expires_ms WHERE hash = ?", (token.hash,)
+                )
             else:
                 self._state.db.execute("DELETE FROM password_tokens WHERE hash = ?", (token.hash,))
         return len(expired) == EXPIRE_AT_ONCE
@@ -308,32 +351,53 @@ class PasswordTokens:
             values = {"user": user.name, "has_password": bool(user.password_hash)}
             if not self._profiles.allows_protocol(user.name, HTTPS):
                 values["protocols"] = self._profiles.protocols(user.name)
-            event = self._outbox.add(Message(token.kind, token.sent_to, user.name, values, sealed, token.expires_ms,
-                                             f"{_ABOUT}:{token.hash}"), member, delay_ms)
-        self._state.db.execute("INSERT INTO password_tokens VALUES (?,?,?,?,?,?,?,?)", (
-            token.hash, token.kind, user.uid, token.created_by, token.expires_ms, token.sent_to,
-            WAITING if event else "", event))
+            event = self._outbox.add(
+                Message(
+                    token.kind, token.sent_to, user.name, values, sealed, token.expires_ms, f"{_ABOUT}:{token.hash}"
+                ),
+                member,
+                delay_ms,
+            )
+        self._state.db.execute(
+            "INSERT INTO password_tokens VALUES (?,?,?,?,?,?,?,?)",
+            (
+                token.hash,
+                token.kind,
+                user.uid,
+                token.created_by,
+                token.expires_ms,
+                token.sent_to,
+                WAITING if event else "",
+                event,
+            ),
+        )
 
     def _end(self, condition: str, *values: object) -> int:
         if self._settings.level < RELEASE_0_4:
             return 0
         db = self._state.db
         events = db.execute(f"SELECT event FROM password_tokens WHERE {condition}", values).fetchall()
-        for event, in sorted(events):
+        for (event,) in sorted(events):
             self._outbox.withdraw(event)
         db.execute(f"DELETE FROM password_tokens WHERE {condition}", values)
         return len(events)
 
     def _mail_changed(self, message: Message, state: str, _error: str) -> None:
-        self._state.db.execute("UPDATE password_tokens SET mail_state = ? WHERE hash = ?",
-                               (state, message.about.partition(":")[2]))
+        self._state.db.execute(
+            "UPDATE password_tokens SET mail_state = ? WHERE hash = ?", (state, message.about.partition(":")[2])
+        )
 
     def _rows(self, condition: str, *values: object) -> list[TokenRow]:
         if self._settings.level < RELEASE_0_4:
             return []
-        return [TokenRow(*row) for row in self._state.db.execute(
-            "SELECT hash, kind, name, created_by, expires_ms, sent_to, mail_state FROM password_tokens "
-            f"CROSS JOIN users USING (uid) WHERE {condition}", values)]
+        return [
+            TokenRow(*row)
+            for row in self._state.db.execute(
+                "SELECT hash, kind, name, created_by, expires_ms, sent_to, mail_state FROM password_tokens "
+                f"CROSS JOIN users USING (uid) WHERE {condition}",
+                values,
+            )
+        ]
 
     def _user(self, name: str) -> UserRow:
         if (user := self._identity.users.get(name)) is None:
@@ -348,8 +412,10 @@ class PasswordTokens:
         return self.mail_problem() or ("" if self._address_of(user) else no_address)
 
     def _reset_limits(self, user: UserRow) -> tuple[Limit, Limit]:
-        return (Limit(f"reset of {user.uid}", RESETS_OF_USER, HOUR_MS, "too many resets were requested for this user"),
-                self._limits.of_address(RESET, self._address_of(user), RESETS_TO_ADDRESS))
+        return (
+            Limit(f"reset of {user.uid}", RESETS_OF_USER, HOUR_MS, "too many resets were requested for this user"),
+            self._limits.of_address(RESET, self._address_of(user), RESETS_TO_ADDRESS),
+        )
 
     def _check_client(self, user: UserRow, address: str) -> None:
         """The node checks the login hours, because they depend on its time zones."""

@@ -54,8 +54,9 @@ class UserProvider:
 
     def bound_user(self, subject: str) -> str | None:
         """Returns the user to whom a subject of the present provider is bound."""
-        row = self._state.db.execute(f"{_BINDINGS} WHERE issuer = (SELECT issuer FROM user_provider) AND subject = ?",
-                                     (subject,)).fetchone()
+        row = self._state.db.execute(
+            f"{_BINDINGS} WHERE issuer = (SELECT issuer FROM user_provider) AND subject = ?", (subject,)
+        ).fetchone()
         return Binding(*row).user if row else None
 
     def check(self, user: str, since: int, subject: str) -> bool:
@@ -68,10 +69,14 @@ class UserProvider:
             raise Refuse(Code.CONFLICT, "the identity provider was changed during the sign-in")
         if not 0 < len(subject) <= MAX_SUBJECT_CHARS:
             raise Refuse(Code.PERMISSION, f"the identity's subject must have 1 to {MAX_SUBJECT_CHARS} characters")
-        bindings = [Binding(*row) for row in self._state.db.execute(
-            f"{_BINDINGS} WHERE uid IN (SELECT uid FROM users WHERE name = ? UNION "
-            "SELECT uid FROM user_subjects WHERE issuer = ? AND subject = ?) ORDER BY name",
-            (user, provider.issuer, subject))]
+        bindings = [
+            Binding(*row)
+            for row in self._state.db.execute(
+                f"{_BINDINGS} WHERE uid IN (SELECT uid FROM users WHERE name = ? UNION "
+                "SELECT uid FROM user_subjects WHERE issuer = ? AND subject = ?) ORDER BY name",
+                (user, provider.issuer, subject),
+            )
+        ]
         for binding in bindings:
             if binding.user != user:
                 raise Refuse(Code.PERMISSION, f"the identity is bound to the user {binding.user}")
@@ -85,9 +90,17 @@ class UserProvider:
         db, what = self._state.db, "remove"
         db.execute("DELETE FROM user_provider")
         if command.issuer:
-            db.execute("INSERT INTO user_provider VALUES (?,?,?,?,?,?)", (
-                self._state.index, command.issuer, command.client_id, command.sealed_secret, command.scope,
-                command.claim))
+            db.execute(
+                "INSERT INTO user_provider VALUES (?,?,?,?,?,?)",
+                (
+                    self._state.index,
+                    command.issuer,
+                    command.client_id,
+                    command.sealed_secret,
+                    command.scope,
+                    command.claim,
+                ),
+            )
             what = f"set {command.issuer}; client_id={command.client_id}; scope={command.scope}; claim={command.claim}"
         self._audit.admin(clipped(f"user oidc {what}", 4096), actor=command.actor)
 
@@ -95,8 +108,9 @@ class UserProvider:
         """Binds the subject to the user, unless that is done already. Raises Refuse like `check`."""
         if self.check(user, since, subject):
             return
-        self._state.db.execute("INSERT INTO user_subjects SELECT ?, issuer, ?, ? FROM user_provider",
-                               (uid, subject, self._state.now_ms))
+        self._state.db.execute(
+            "INSERT INTO user_subjects SELECT ?, issuer, ?, ? FROM user_provider", (uid, subject, self._state.now_ms)
+        )
         self._audit.admin(f"user oidc bind {user} {clipped(subject, MAX_SUBJECT_CHARS)}", actor=user)
 
     def unbind(self, uid: int) -> bool:

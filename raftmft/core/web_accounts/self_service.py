@@ -51,9 +51,13 @@ class SelfService:
         self._state, self._settings, self._options, self._audit = context
         self._profiles, self._users, self._totp, self._sign_ins = profiles, users, totp, sign_ins
         self.handlers: Handlers = {
-            c.UserConfirm: self._confirm, c.OwnPasswordSet: self._set_password, c.OwnKeyAdd: self._add_key,
-            c.OwnKeyRemove: self._remove_key, c.OwnTotpSet: self._set_totp,
-            c.OwnRecoveryCodesSet: self._set_recovery_codes}
+            c.UserConfirm: self._confirm,
+            c.OwnPasswordSet: self._set_password,
+            c.OwnKeyAdd: self._add_key,
+            c.OwnKeyRemove: self._remove_key,
+            c.OwnTotpSet: self._set_totp,
+            c.OwnRecoveryCodesSet: self._set_recovery_codes,
+        }
         users.forget_web_account = self._forget
 
     def is_on_for(self, user: str) -> bool:
@@ -131,19 +135,26 @@ class SelfService:
         line, fingerprint, chosen = parse_key_line(command.key)
         if any(key.fingerprint == fingerprint for key in self._users.keys(user.name)):
             raise Refuse(Code.EXISTS, f"you have this key already ({fingerprint})")
-        db.execute("DELETE FROM own_keys WHERE uid = ?1 AND NOT is_imposed AND fingerprint NOT IN "
-                   "(SELECT fingerprint FROM user_keys WHERE uid = ?1)", (user.uid,))
-        imposed = db.execute("SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ?",
-                             (user.uid, fingerprint)).fetchone()
+        db.execute(
+            "DELETE FROM own_keys WHERE uid = ?1 AND NOT is_imposed AND fingerprint NOT IN "
+            "(SELECT fingerprint FROM user_keys WHERE uid = ?1)",
+            (user.uid,),
+        )
+        imposed = db.execute(
+            "SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ?", (user.uid, fingerprint)
+        ).fetchone()
         if imposed is None:
-            db.execute("INSERT INTO own_keys VALUES (?,?,?,?,0)",
-                       (user.uid, fingerprint, ",".join(chosen.sources), chosen.expires_ms))
+            db.execute(
+                "INSERT INTO own_keys VALUES (?,?,?,?,0)",
+                (user.uid, fingerprint, ",".join(chosen.sources), chosen.expires_ms),
+            )
             return self._users.add_key(UserKeyAdd(user.name, command.key, user.name))
         sources, expires_ms = imposed
         if 0 < expires_ms <= self._state.access_ms:
             raise Refuse(Code.PERMISSION, "an administrator let this key expire; create a new key")
         return self._users.add_key(
-            UserKeyAdd(user.name, with_limits(line, sources or None, expires_ms or None), user.name))
+            UserKeyAdd(user.name, with_limits(line, sources or None, expires_ms or None), user.name)
+        )
 
     def _remove_key(self, command: c.OwnKeyRemove) -> dict[str, Any]:
         user, db = self._key_owner(command.session), self._state.db
@@ -151,8 +162,9 @@ class SelfService:
         if key is None:
             raise Refuse(Code.NOT_FOUND, "you have no key with this fingerprint")
         if self.remember_restrictions(user.uid, key):
-            (imposed,) = db.execute("SELECT count(*) FROM own_keys WHERE uid = ? AND is_imposed",
-                                    (user.uid,)).fetchone()
+            (imposed,) = db.execute(
+                "SELECT count(*) FROM own_keys WHERE uid = ? AND is_imposed", (user.uid,)
+            ).fetchone()
             if imposed > MAX_IMPOSED:
                 raise Refuse(Code.LIMIT, "you cannot remove any more restricted keys; ask an administrator")
         return self._users.remove_key(UserKeyRemove(user.name, key.fingerprint, user.name))
@@ -191,8 +203,9 @@ class SelfService:
     def remember_restrictions(self, uid: int, key: KeyRow) -> bool:
         """Keeps what an administrator has imposed on a key that is being removed, and returns whether there is any."""
         db, which, restrictions = self._state.db, (uid, key.fingerprint), (",".join(key.sources), key.expires_ms)
-        chosen = db.execute("SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ? AND "
-                            "NOT is_imposed", which).fetchone()
+        chosen = db.execute(
+            "SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ? AND NOT is_imposed", which
+        ).fetchone()
         db.execute("DELETE FROM own_keys WHERE uid = ? AND fingerprint = ?", which)
         is_imposed = any(restrictions) and restrictions != chosen
         if is_imposed:
@@ -201,13 +214,16 @@ class SelfService:
 
     def with_confirmation(self, inner: Handler) -> Handler:
         """Wraps the handler of a command with which a session's user creates another credential."""
+
         def handler(command: Any) -> dict[str, Any]:
             self.confirmed(command.session, self._state.stamp_ms)
             return inner(command)
+
         return handler
 
     def with_requirement(self, set_totp: Handler) -> Handler:
         """Wraps the handler of an administrator's UserTotp: it overrides the user's choice, and signs the user out."""
+
         def handler(command: UserTotp) -> dict[str, Any]:
             value, user = set_totp(command), self._users.get(command.name)
             if user is None or self._settings.level < WEB_ACCESS:
@@ -215,6 +231,7 @@ class SelfService:
             self._state.db.execute("DELETE FROM own_totp WHERE uid = ?", (user.uid,))
             ended = value.get("sessions", []) + self._sign_ins.end_all_of(user.uid, "second factor changed")
             return {"sessions": ended} if ended else {}
+
         return handler
 
     def _forget(self, uid: int) -> None:

@@ -65,8 +65,12 @@ class UserSignIns:
         self._users, self._sessions, self._totp = users, sessions, totp
         self.provider = UserProvider(self._state, self._settings, self._audit)
         self.handlers: Handlers = {
-            c.UserSignIn: self._sign_in, c.UserSignOut: self._sign_out, c.UserSignInsExpire: self._expire,
-            c.UserProviderSet: self._set_provider, c.UserUnbind: self._unbind}
+            c.UserSignIn: self._sign_in,
+            c.UserSignOut: self._sign_out,
+            c.UserSignInsExpire: self._expire,
+            c.UserProviderSet: self._set_provider,
+            c.UserUnbind: self._unbind,
+        }
         sessions.source_checks[KIND] = self._check_source
         sessions.on_end = self._session_ends
         users.end_sign_ins = self.end_all_of
@@ -94,9 +98,14 @@ class UserSignIns:
     def _rows(self, condition: str, *values: object) -> list[UserSignInRow]:
         if self._settings.level < WEB_ACCESS:
             return []
-        return [UserSignInRow(*row) for row in self._state.db.execute(
-            "SELECT id, uid, name, method, confirmed_ms, until_ms FROM user_sign_ins i CROSS JOIN users USING (uid) "
-            f"WHERE {condition}", values)]
+        return [
+            UserSignInRow(*row)
+            for row in self._state.db.execute(
+                "SELECT id, uid, name, method, confirmed_ms, until_ms FROM user_sign_ins i CROSS JOIN users USING (uid) "
+                f"WHERE {condition}",
+                values,
+            )
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _sign_in(self, command: c.UserSignIn) -> dict[str, Any]:
@@ -104,9 +113,18 @@ class UserSignIns:
 
     def authenticate(self, command: c.UserSignIn) -> int:
         """Accepts the credentials of a sign-in, and returns the uid. Raises Refuse."""
-        uid = self._sessions.authenticate(ProtocolLogin(
-            command.member, command.epoch, command.user, command.address, command.method, command.credential,
-            step=command.step, protocol=HTTPS))
+        uid = self._sessions.authenticate(
+            ProtocolLogin(
+                command.member,
+                command.epoch,
+                command.user,
+                command.address,
+                command.method,
+                command.credential,
+                step=command.step,
+                protocol=HTTPS,
+            )
+        )
         if command.provider:
             self.provider.bind(uid, command.user, command.provider, command.subject)
         return uid
@@ -118,8 +136,13 @@ class UserSignIns:
         ended += self._end(oldest, "too many sign-ins")
         method = clipped(method, 64)
         self.begin(uid, command.ticket, method)
-        self._audit.record("admin", user=command.user, target=f"web sign-in by {method}", member=command.member,
-                           address=clipped(command.address))
+        self._audit.record(
+            "admin",
+            user=command.user,
+            target=f"web sign-in by {method}",
+            member=command.member,
+            address=clipped(command.address),
+        )
         return {"id": self._state.index, "sessions": ended}
 
     def _sign_out(self, command: c.UserSignOut) -> dict[str, Any]:
@@ -144,8 +167,9 @@ class UserSignIns:
         if user is None:
             raise Refuse(Code.NO_USER, missing(USER, command.name))
         if not self.provider.unbind(user.uid):
-            raise Refuse(Code.NOT_FOUND, f"the user {user.name} is not bound to an identity; see raftmft user oidc "
-                                         "bindings")
+            raise Refuse(
+                Code.NOT_FOUND, f"the user {user.name} is not bound to an identity; see raftmft user oidc bindings"
+            )
         self._audit.admin(f"user oidc unbind {user.name}", actor=command.actor)
         rows = self._rows(f"uid = ? AND method GLOB '{OIDC}*' ORDER BY id", user.uid)
         return {"sessions": self._end(rows, "identity unbound")}
@@ -155,13 +179,16 @@ class UserSignIns:
         """Stores the sign-in of a user who has authenticated in this entry. Raises Refuse if the user must enroll."""
         self._totp.check_enrolled(self._state.db.execute("SELECT name FROM users WHERE uid = ?", (uid,)).fetchone()[0])
         now_ms = self._state.stamp_ms
-        self._state.db.execute("INSERT INTO user_sign_ins VALUES (?,?,?,?,?,?,?)", (
-            self._state.index, ticket, uid, method, now_ms, self._idle_end_ms(), now_ms + LONGEST_MS))
+        self._state.db.execute(
+            "INSERT INTO user_sign_ins VALUES (?,?,?,?,?,?,?)",
+            (self._state.index, ticket, uid, method, now_ms, self._idle_end_ms(), now_ms + LONGEST_MS),
+        )
 
     def confirm(self, sign_in: UserSignInRow) -> None:
         """Records that the user has authenticated again."""
-        self._state.db.execute("UPDATE user_sign_ins SET confirmed_ms = ? WHERE id = ?",
-                               (self._state.stamp_ms, sign_in.id))
+        self._state.db.execute(
+            "UPDATE user_sign_ins SET confirmed_ms = ? WHERE id = ?", (self._state.stamp_ms, sign_in.id)
+        )
 
     def end_all_of(self, uid: int, why: str, keep: UserSignInRow | None = None) -> Ids:
         """Ends the user's sign-ins, except `keep`, and returns the sessions that ended."""
@@ -173,12 +200,14 @@ class UserSignIns:
 
     def with_sign_out(self, kill: Handler) -> Handler:
         """Wraps the handler of SessionKill, so that a killed session's browser cannot simply start another."""
+
         def handler(command: SessionKill) -> dict[str, Any]:
             sign_in = self.of_session(command.session)
             value = kill(command)
             if sign_in is None:
                 return value
             return value | {"sessions": self._end([sign_in], "signed out by an administrator")}
+
         return handler
 
     def _check_source(self, uid: int, source_id: str) -> None:
@@ -186,8 +215,9 @@ class UserSignIns:
             raise Refuse(Code.PERMISSION, "the sign-in has ended")
 
     def _session_ends(self, session: int) -> None:
-        self._state.db.execute(f"UPDATE user_sign_ins SET idle_until_ms = ? WHERE id = {_OF_SESSION}",
-                               (self._idle_end_ms(), session))
+        self._state.db.execute(
+            f"UPDATE user_sign_ins SET idle_until_ms = ? WHERE id = {_OF_SESSION}", (self._idle_end_ms(), session)
+        )
 
     def _end(self, rows: list[UserSignInRow], why: str) -> Ids:
         ended: Ids = []

@@ -39,10 +39,14 @@ _LEVEL_14 = (upgraded_default("password.min_chosen_length", "1"),)
 LAYOUTS = {
     RELEASE_0_5: Layout(_LEVEL_14),
     RELEASE_0_4: Layout(_TOKENS, [Table("password_tokens", "hash", is_configuration=False, is_rehearsed=False)]),
-    WEB_ACCESS: Layout(_LEVEL_11, [
-        Table("user_sign_ins", "id", is_configuration=False, is_rehearsed=False),
-        Table("user_provider", "since", is_configuration=True, is_rehearsed=True),
-        Table("user_subjects", "uid", is_configuration=True, is_rehearsed=True),
-        Table("own_keys", "uid, fingerprint", is_configuration=False, is_rehearsed=True),
-        Table("own_totp", "uid", is_configuration=False, is_rehearsed=True)]),
+    WEB_ACCESS: Layout(
+        _LEVEL_11,
+        [
+            Table("user_sign_ins", "id", is_configuration=False, is_rehearsed=False),
+            Table("user_provider", "since", is_configuration=True, is_rehearsed=True),
+            Table("user_subjects", "uid", is_configuration=True, is_rehearsed=True),
+            Table("own_keys", "uid, fingerprint", is_configuration=False, is_rehearsed=True),
+            Table("own_totp", "uid", is_configuration=False, is_rehearsed=True),
+        ],
+    ),
 }

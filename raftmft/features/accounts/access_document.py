@@ -99,13 +99,29 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
     if (sealed := plan.sealed(model.CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
-        plan.warn(f"the OpenID Connect provider is not set up, because its client secret is missing; provide "
-                  f"{reference} and apply again")
+        plan.warn(
+            f"the OpenID Connect provider is not set up, because its client secret is missing; provide "
+            f"{reference} and apply again"
+        )
     elif wanted != before or sealed != stored:
-        plan.add(Phase.PROVIDER, ProviderSet(wanted["issuer"], wanted["client_id"], sealed, wanted["scope"],
-                                             wanted["claim"], model.role_pairs(wanted["grants"]), plan.actor))
-        plan.describe("change" if present else "add", "oidc", wanted["issuer"],
-                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
+        plan.add(
+            Phase.PROVIDER,
+            ProviderSet(
+                wanted["issuer"],
+                wanted["client_id"],
+                sealed,
+                wanted["scope"],
+                wanted["claim"],
+                model.role_pairs(wanted["grants"]),
+                plan.actor,
+            ),
+        )
+        plan.describe(
+            "change" if present else "add",
+            "oidc",
+            wanted["issuer"],
+            differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"],
+        )
 
 
 def _plan_user_provider(plan: Plan, given: Fields) -> None:
@@ -123,12 +139,18 @@ def _plan_user_provider(plan: Plan, given: Fields) -> None:
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
     if (sealed := plan.sealed(model.USER_CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
-        plan.warn(f"the users' OpenID Connect provider is not set up, because its client secret is missing; provide "
-                  f"{reference} and apply again")
+        plan.warn(
+            f"the users' OpenID Connect provider is not set up, because its client secret is missing; provide "
+            f"{reference} and apply again"
+        )
     elif wanted != before or sealed != stored:
         plan.add(Phase.PROVIDER, UserProviderSet(**wanted, sealed_secret=sealed, actor=plan.actor))
-        plan.describe("change" if present else "add", "user_oidc", wanted["issuer"],
-                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
+        plan.describe(
+            "change" if present else "add",
+            "user_oidc",
+            wanted["issuer"],
+            differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"],
+        )
 
 
 def _text(field: str, value: Any) -> str:

@@ -18,8 +18,14 @@ def attention(machine: Machine, now_ms: int) -> Iterator[Entry]:
         texts = [_described(machine, network, until_ms - now_ms) for network, until_ms in bans[:MAX_NAMED]]
         if len(bans) > MAX_NAMED:
             texts.append(f"{counted(len(bans) - MAX_NAMED, 'more ban affects', 'more bans affect')} users.")
-        yield Entry("banned-users", len(bans), f"{' '.join(texts)} Correct the failing client, then lift the ban.",
-                    command_for("ban remove", bans[0][0]), only(dict(bans)), CLIENTS_FAIL)
+        yield Entry(
+            "banned-users",
+            len(bans),
+            f"{' '.join(texts)} Correct the failing client, then lift the ban.",
+            command_for("ban remove", bans[0][0]),
+            only(dict(bans)),
+            CLIENTS_FAIL,
+        )
 
 
 def _described(machine: Machine, network: str, left_ms: int) -> str:
@@ -30,6 +36,8 @@ def _described(machine: Machine, network: str, left_ms: int) -> str:
     causes = [named(noun, names) for noun, names in (("account", accounts), ("link", links)) if names]
     if len(accounts) + len(links) < len(failed):
         causes.append("unknown names or API keys")
-    return (f"{network} is banned for {counted(math.ceil(left_ms / 60_000), 'more minute')} after failed logins for "
-            f"{', and '.join(causes)}. This affects {named('user', users) if users else 'users'}, who recently logged "
-            "in from there.")
+    return (
+        f"{network} is banned for {counted(math.ceil(left_ms / 60_000), 'more minute')} after failed logins for "
+        f"{', and '.join(causes)}. This affects {named('user', users) if users else 'users'}, who recently logged "
+        "in from there."
+    )

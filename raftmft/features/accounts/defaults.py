@@ -44,12 +44,14 @@ def fields_of(key: str, text: str) -> Fields:
 def overview(view: StateView) -> Fields:
     """Returns the cluster's defaults, the groups that have their own, and the exempt users."""
     catalog = view.catalog
-    names = sorted({name for field in OF_GROUP for name, in catalog.rows(_HAVING, GROUP, field)})
+    names = sorted({name for field in OF_GROUP for (name,) in catalog.rows(_HAVING, GROUP, field)})
     groups = {name: DEFAULTS[GROUP] | catalog.terms(GROUP, name) for name in names}
-    return {**_of_cluster(view),
-            "groups": [{"name": name, **{field: terms[field] for field in OF_GROUP}} for name, terms in groups.items()],
-            "exempt_users": [name for name, in catalog.rows(_HAVING, USER, TOTP_EXEMPT)],
-            "warnings": [line for name in names for line in _lost_managers(view, name)]}
+    return {
+        **_of_cluster(view),
+        "groups": [{"name": name, **{field: terms[field] for field in OF_GROUP}} for name, terms in groups.items()],
+        "exempt_users": [name for (name,) in catalog.rows(_HAVING, USER, TOTP_EXEMPT)],
+        "warnings": [line for name in names for line in _lost_managers(view, name)],
+    }
 
 
 def change(view: StateView, group: str, fields: Fields) -> Impact:
@@ -73,8 +75,11 @@ def limit_change(view: StateView, limit_bytes: int) -> Impact:
     """Previews a new size limit for the default trash."""
     impact, sizes, paths = Impact(), [], []
     for tree, path, clock_ms in view.rows(
-            "SELECT tree, path, clock_ms FROM policies, retention WHERE default_trash_s AND NOT (trash_s OR "
-            "max_kept_bytes OR holds) AND ?1 AND kept_bytes > ?1", limit_bytes, level=RELEASE_0_5):
+        "SELECT tree, path, clock_ms FROM policies, retention WHERE default_trash_s AND NOT (trash_s OR "
+        "max_kept_bytes OR holds) AND ?1 AND kept_bytes > ?1",
+        limit_bytes,
+        level=RELEASE_0_5,
+    ):
         if chosen := eviction.choose(view.db, tree, limit_bytes, clock_ms):
             sizes += [size for _, size in chosen]
             paths.append(path)
@@ -96,48 +101,72 @@ def _add_factor(view: StateView, impact: Impact, group: str, is_required: bool) 
 
     totp = view.totp
     is_default = _of_cluster(view)[TOTP_REQUIRED] if group else is_required
-    changed = [name for name in (view.catalog.members(group) if group else view.catalog.names(USER))
-               if needs_factor(afterwards, name, is_default) != totp.is_required(name)]
+    changed = [
+        name
+        for name in (view.catalog.members(group) if group else view.catalog.names(USER))
+        if needs_factor(afterwards, name, is_default) != totp.is_required(name)
+    ]
     if not is_required:
-        impact.warnings.append(f"A second factor becomes optional for {counted(len(changed), 'user')}. Those who have "
-                               "one keep it.")
+        impact.warnings.append(
+            f"A second factor becomes optional for {counted(len(changed), 'user')}. Those who have one keep it."
+        )
         return
-    impact.lines.append(f"Every {f'member of {group}' if group else 'user'} who is not exempt needs a second factor, "
-                        "including those who are added later.")
+    impact.lines.append(
+        f"Every {f'member of {group}' if group else 'user'} who is not exempt needs a second factor, "
+        "including those who are added later."
+    )
     locked_out = [name for name in changed if totp.get(name) is None and (afterwards(USER, name) or {})["enabled"]]
     impact.count("users", Amount(len(locked_out)))
     if len(locked_out) > MAX_NAMED:  # the warnings name only a few
-        impact.lines += [f"Must enroll: {', '.join(locked_out[at : at + NAMES_PER_LINE])}."
-                         for at in range(0, len(locked_out), NAMES_PER_LINE)]
+        impact.lines += [
+            f"Must enroll: {', '.join(locked_out[at : at + NAMES_PER_LINE])}."
+            for at in range(0, len(locked_out), NAMES_PER_LINE)
+        ]
     has_provider = bool(view.rows("SELECT 1 FROM user_provider", level=RELEASE_0_5))
-    impact.warnings += [f"{line}." for line in of_logins(
-        locked_out, afterwards, view.context.options.get(PROTOCOLS_KEY), has_provider, view.level)]
+    impact.warnings += [
+        f"{line}."
+        for line in of_logins(locked_out, afterwards, view.context.options.get(PROTOCOLS_KEY), has_provider, view.level)
+    ]
 
 
 def _add_trash(view: StateView, impact: Impact, group: str, before_s: int, after_s: int) -> None:
     if after_s:
         where = f"The homes of the members of {group}" if group else "Homes and shared folders"
-        impact.lines.append(f"{where} keep deleted and replaced files for {duration_text(after_s)}, unless they have "
-                            "their own period or a longer default. The trash takes disk space outside quotas.")
+        impact.lines.append(
+            f"{where} keep deleted and replaced files for {duration_text(after_s)}, unless they have "
+            "their own period or a longer default. The trash takes disk space outside quotas."
+        )
         limit_bytes = view.context.options.get(TRASH_LIMIT_KEY)
-        impact.lines.append(f"Each trash is purged early above {size_text(limit_bytes)}." if limit_bytes else
-                            "It has no size limit, so one user can fill the disks. To prevent that, run raftmft config "
-                            f"set {TRASH_LIMIT_KEY} SIZE.")
+        impact.lines.append(
+            f"Each trash is purged early above {size_text(limit_bytes)}."
+            if limit_bytes
+            else "It has no size limit, so one user can fill the disks. To prevent that, run raftmft config "
+            f"set {TRASH_LIMIT_KEY} SIZE."
+        )
     if after_s < before_s:
-        impact.warnings.append(f"The default trash of {duration_text(before_s)} ends. Files that are already in the "
-                               "trash keep their period.")
+        impact.warnings.append(
+            f"The default trash of {duration_text(before_s)} ends. Files that are already in the "
+            "trash keep their period."
+        )
         return
     homes = {f"/{name}" for name in view.catalog.members(group)}
-    expiring = [path for path, in view.rows("SELECT path FROM policies WHERE expire_s AND archive = '' AND NOT trash_s "
-                                            "AND default_trash_s < ?", after_s) if not group or path in homes]
+    expiring = [
+        path
+        for (path,) in view.rows(
+            "SELECT path FROM policies WHERE expire_s AND archive = '' AND NOT trash_s AND default_trash_s < ?", after_s
+        )
+        if not group or path in homes
+    ]
     if expiring:
-        impact.warnings.append(f"Files that expire in {some_of(expiring)} are also kept for that period. To avoid "
-                               "that, run raftmft retention set PATH --trash 1s.")
+        impact.warnings.append(
+            f"Files that expire in {some_of(expiring)} are also kept for that period. To avoid "
+            "that, run raftmft retention set PATH --trash 1s."
+        )
 
 
 def _lost_managers(view: StateView, group: str) -> list[str]:
     """Says so if a group that only restricts takes users from the managers of their other groups."""
     if view.level < RELEASE_0_5 or is_common(view.catalog, group) or not only_restricts(view.catalog, group):
         return []
-    lines = of_managers((group, name) for name, in view.rows(_MANAGED_MEMBERS, group))
+    lines = of_managers((group, name) for (name,) in view.rows(_MANAGED_MEMBERS, group))
     return [f"{line[0].upper()}{line[1:]}." for line in lines]

@@ -69,12 +69,21 @@ class DirectoryMonitor:
 
 def failing_directories(machine: Machine, outages: Outages) -> Iterator[Entry]:
     """Yields an entry of `attention` if a directory is unavailable to any member."""
-    failing = {name: by_member for name, by_member in sorted(outages.of(DIRECTORY).items())
-               if machine.catalog.has(fields.DIRECTORY, name)}
+    failing = {
+        name: by_member
+        for name, by_member in sorted(outages.of(DIRECTORY).items())
+        if machine.catalog.has(fields.DIRECTORY, name)
+    }
     if failing:
         sentences = [_directory_text(machine, name, failing[name]) for name in list(failing)[:MAX_NAMED]]
-        yield Entry("directory", len(failing), " ".join(sentences), command_for("directory test", next(iter(failing))),
-                    only(failing), CLIENTS_FAIL)
+        yield Entry(
+            "directory",
+            len(failing),
+            " ".join(sentences),
+            command_for("directory test", next(iter(failing))),
+            only(failing),
+            CLIENTS_FAIL,
+        )
 
 
 def _directory_text(machine: Machine, name: str, by_member: Mapping[str, Outage]) -> str:

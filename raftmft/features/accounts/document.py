@@ -45,8 +45,11 @@ def plan_all(plan: Plan, guarded_homes: Container[str]) -> None:
     """Also fills `plan.names`. The document has a retention policy for each of `guarded_homes`."""
     catalog = plan.stored.catalog
     planners: dict[str, Callable[[Plan, str, Fields], None]] = {
-        FOLDER: partial(_plan_simple, FOLDER, Phase.FOLDERS), GROUP: partial(_plan_simple, GROUP, Phase.GROUPS),
-        DIRECTORY: _plan_directory, USER: partial(_plan_user, guarded_homes)}
+        FOLDER: partial(_plan_simple, FOLDER, Phase.FOLDERS),
+        GROUP: partial(_plan_simple, GROUP, Phase.GROUPS),
+        DIRECTORY: _plan_directory,
+        USER: partial(_plan_user, guarded_homes),
+    }
     unlisted = []
     for kind, section in SECTIONS.items():
         present = plan.stored.names(kind)
@@ -90,8 +93,10 @@ def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
             fields[SEALED] = ""
     elif password is None and not sealed:
         remedy = f"provide {reference} and apply again, or run" if reference else "run"
-        plan.warn(f"directory {name} has no bind password, so none of its users can log in; {remedy} raftmft directory "
-                  f"set {name} --bind-password-stdin")
+        plan.warn(
+            f"directory {name} has no bind password, so none of its users can log in; {remedy} raftmft directory "
+            f"set {name} --bind-password-stdin"
+        )
     elif password is not None and password.encode() != plan.keyring.peek(sealed_as(name), base64.b64decode(sealed)):
         fields[SEALED] = base64.b64encode(plan.keyring.seal(sealed_as(name), password.encode())).decode()
         words.append("a new bind password")
@@ -124,9 +129,11 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
         # Only an administrator's own command enables such a user, and no later apply undoes that.
         wanted["enabled"] = wanted["enabled"] and seed == stored_seed and before["enabled"]
         source = f"provide {factor}" if isinstance(factor, Reference) else "give its totp as {file: PATH}"
-        plan.warn(f"user {name} {'cannot log in' if wanted['enabled'] else 'is disabled'}, because the seed of its "
-                  f"second factor (one-time codes) is missing; {source}, or run raftmft user totp enable "
-                  f"{shlex.quote(name)}, and apply again")
+        plan.warn(
+            f"user {name} {'cannot log in' if wanted['enabled'] else 'is disabled'}, because the seed of its "
+            f"second factor (one-time codes) is missing; {source}, or run raftmft user totp enable "
+            f"{shlex.quote(name)}, and apply again"
+        )
 
     fields, words = _changed(before, wanted), differences(before, wanted, is_new=present is None)
     if fields.get("enabled") and "enabled" not in given and stored_seed != MISSING_SEED:
@@ -138,8 +145,11 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
             plan.warn(line)
     if seed != stored_seed:
         plan.add(Phase.PROTECTIONS if present else Phase.NEW_USERS_PROTECTIONS, UserTotp(name, seed, plan.actor))
-        words.append({b"": "no one-time codes", MISSING_SEED: "one-time codes, without a seed"}.get(
-            seed, "one-time codes with a new seed"))
+        words.append(
+            {b"": "no one-time codes", MISSING_SEED: "one-time codes, without a seed"}.get(
+                seed, "one-time codes with a new seed"
+            )
+        )
         if not seed:
             plan.lose(f"change user {name}", ["it no longer needs a one-time code"])
     elif factor is True and name in plan.stored.own_seeds:
@@ -163,10 +173,15 @@ def _check_not_renamed(plan: Plan, name: str, present: Fields | None, wanted: Fi
         if new in plan.section(SECTIONS[USER]):
             continue
         renamed = view.catalog.show(USER, new) or DEFAULTS[USER]
-        if present is None or plan.prunes(SECTIONS[USER]) or (
-                _credentials(plan, wanted) - _credentials(plan, present)) & _credentials(plan, renamed):
-            raise ValueError(f"a user of this name was renamed to {new}; use that name throughout the file, or list "
-                             f"{new} too if these are different users")
+        if (
+            present is None
+            or plan.prunes(SECTIONS[USER])
+            or (_credentials(plan, wanted) - _credentials(plan, present)) & _credentials(plan, renamed)
+        ):
+            raise ValueError(
+                f"a user of this name was renamed to {new}; use that name throughout the file, or list "
+                f"{new} too if these are different users"
+            )
 
 
 def _credentials(plan: Plan, fields: Fields) -> set[str]:
@@ -199,8 +214,10 @@ def _seed(plan: Plan, name: str, factor: Reference | bool | None, stored: bytes)
 
 
 def _check_named(plan: Plan, fields: Fields) -> None:
-    named = [*((GROUP, name) for name in fields.get("groups", ())),
-             *((FOLDER, grant["folder"]) for grant in fields.get("grants", ()))]
+    named = [
+        *((GROUP, name) for name in fields.get("groups", ())),
+        *((FOLDER, grant["folder"]) for grant in fields.get("grants", ())),
+    ]
     for kind, name in named:
         if not plan.exists(kind, name):
             raise ValueError(f"the {kind} {clipped(name, 64)} would not exist; list it under {SECTIONS[kind]}")
@@ -230,8 +247,14 @@ def _folder_losses(view: StateView, name: str) -> list[str]:
     impact = Impact()
     impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))
     impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=AUTOMATION))
-    impact.lose("partials", view.total(f"{unfinished_sql(view.level)} p JOIN inodes directory ON "
-                                       "directory.id = p.parent WHERE directory.uid = ?", tree, size="p.size"))
+    impact.lose(
+        "partials",
+        view.total(
+            f"{unfinished_sql(view.level)} p JOIN inodes directory ON directory.id = p.parent WHERE directory.uid = ?",
+            tree,
+            size="p.size",
+        ),
+    )
     return impact.lines
 
 

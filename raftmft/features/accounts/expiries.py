@@ -21,10 +21,23 @@ _CREDENTIALS = """SELECT u.name, k.{label}, expires_ms, {added}, EXISTS (SELECT 
     n.{added} > k.{added} AND (n.expires_ms = 0 OR n.expires_ms > k.expires_ms))
     FROM {table} k JOIN users u USING (uid) WHERE expires_ms BETWEEN ? AND ?"""
 _KINDS = (
-    ("ssh-key", "SSH key", BASELINE, "user key add", "FILE",
-     _CREDENTIALS.format(table="user_keys", label="fingerprint", added="added_ms")),
-    ("api-key", "API key", WEB_ACCESS, "user api-key create", "NAME",
-     _CREDENTIALS.format(table="api_keys", label="name", added="created_ms")))
+    (
+        "ssh-key",
+        "SSH key",
+        BASELINE,
+        "user key add",
+        "FILE",
+        _CREDENTIALS.format(table="user_keys", label="fingerprint", added="added_ms"),
+    ),
+    (
+        "api-key",
+        "API key",
+        WEB_ACCESS,
+        "user api-key create",
+        "NAME",
+        _CREDENTIALS.format(table="api_keys", label="name", added="created_ms"),
+    ),
+)
 _INVITATIONS = "SELECT name, abs(expires_ms) FROM password_tokens JOIN users u USING (uid) WHERE kind = 'invitation'"
 
 
@@ -32,8 +45,13 @@ async def find_all(search: ExpirySearch) -> None:
     """Adds the items of users, administrators and LDAP directories."""
     await find_of_users(search)
     await search.read(_of_administrators)
-    await search.read_certificates(DIRECTORY, "directory set", "SELECT name, json_extract(fields, '$.ca_certificate') "
-                                   "FROM terms WHERE kind = ?", DIRECTORY, level=SHARING)
+    await search.read_certificates(
+        DIRECTORY,
+        "directory set",
+        "SELECT name, json_extract(fields, '$.ca_certificate') FROM terms WHERE kind = ?",
+        DIRECTORY,
+        level=SHARING,
+    )
 
 
 async def find_of_users(search: ExpirySearch, user: str = "") -> None:
@@ -48,13 +66,21 @@ def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expi
         return view.rows(f"{query} AND enabled", *values, level=level)
 
     for name, until in rows(_ACCOUNTS, SHARING):
-        yield Expiry("account", USER, name, "account", moment_ms(until), "Extend it, if it is still needed.",
-                     f"{command_for('user set', name)} --expires DATE")
+        yield Expiry(
+            "account",
+            USER,
+            name,
+            "account",
+            moment_ms(until),
+            "Extend it, if it is still needed.",
+            f"{command_for('user set', name)} --expires DATE",
+        )
     for kind, noun, level, words, argument, query in _KINDS:
         for name, label, end_ms, added_ms, has_newer in rows(query, level, search.since_ms, search.until_ms):
             fix = "Check that the user has moved to the newer key." if has_newer else "Add a new key."
-            yield Expiry(kind, USER, name, f"{noun} {label}", end_ms, fix, f"{command_for(words, name)} {argument}",
-                         added_ms)
+            yield Expiry(
+                kind, USER, name, f"{noun} {label}", end_ms, fix, f"{command_for(words, name)} {argument}", added_ms
+            )
     for name, ids in rows(_CERTIFICATES, RELEASE_0_5):
         ends = dict(map(parts_of_id, ids.split(",")))
         for fingerprint, until in ends.items():
@@ -62,14 +88,31 @@ def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expi
             if until < max(ends.values()):
                 fix = "Remove it once the user has moved to the newer certificate."
                 command = f"{command_for('ftp client-cert remove', name)} {fingerprint}"
-            yield Expiry("certificate", USER, name, f"FTPS client certificate {fingerprint}", moment_ms(until), fix,
-                         command)
+            yield Expiry(
+                "certificate", USER, name, f"FTPS client certificate {fingerprint}", moment_ms(until), fix, command
+            )
     for name, end_ms in rows(_INVITATIONS, RELEASE_0_4):
-        yield Expiry("invitation", USER, name, "invitation", end_ms, "Invite the user again.",
-                     command_for("user invite", name), is_quiet=True)
+        yield Expiry(
+            "invitation",
+            USER,
+            name,
+            "invitation",
+            end_ms,
+            "Invite the user again.",
+            command_for("user invite", name),
+            is_quiet=True,
+        )
 
 
 def _of_administrators(view: StateView) -> Iterator[Expiry]:
     for name, end_ms in view.rows("SELECT name, invited_until_ms FROM admins WHERE enabled", level=ADMIN_PANEL):
-        yield Expiry("invitation", ADMINISTRATOR, name, "invitation", end_ms, "Invite the administrator again.",
-                     command_for("admin invite", name), is_quiet=True)
+        yield Expiry(
+            "invitation",
+            ADMINISTRATOR,
+            name,
+            "invitation",
+            end_ms,
+            "Invite the administrator again.",
+            command_for("admin invite", name),
+            is_quiet=True,
+        )

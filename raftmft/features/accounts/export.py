@@ -26,15 +26,18 @@ def export_tenants(kind: str, export: Export) -> Fields:
 
 def export_user_cas(export: Export) -> Fields:
     """Returns the section user_cas."""
-    return {name: without_defaults({"key": row.line, "revoked": list(row.revoked)}, model.UserCa.defaults())
-            for name, row in export.stored.user_cas.items()}
+    return {
+        name: without_defaults({"key": row.line, "revoked": list(row.revoked)}, model.UserCa.defaults())
+        for name, row in export.stored.user_cas.items()
+    }
 
 
 def export_bans(export: Export) -> Fields:
     """Returns the section bans, which has only the permanent ones."""
-    return {network: without_defaults({"reason": reason, "force": bool(model.lockout_risk(network))},
-                                      model.Ban.defaults())
-            for network, reason in export.stored.bans.items()}
+    return {
+        network: without_defaults({"reason": reason, "force": bool(model.lockout_risk(network))}, model.Ban.defaults())
+        for network, reason in export.stored.bans.items()
+    }
 
 
 def export_provider(export: Export) -> Fields:
@@ -58,16 +61,21 @@ def secrets_of_tenants(export: Export) -> Iterator[str]:
     """Yields a line for each kind of secret of users and directories that the export lacks."""
     stored = export.stored
     if stored.seeds:
-        yield (f"seeds of one-time codes, the second factor of {counted(len(stored.seeds), 'user')} "
-               f"({some_of(stored.seeds)}): on another cluster these users are created disabled, unless you provide "
-               f"{SECRETS}/totp/NAME")
-    directories = [name for name in stored.catalog.names(DIRECTORY)
-                   if stored.catalog.terms(DIRECTORY, name).get("bind_dn")]
+        yield (
+            f"seeds of one-time codes, the second factor of {counted(len(stored.seeds), 'user')} "
+            f"({some_of(stored.seeds)}): on another cluster these users are created disabled, unless you provide "
+            f"{SECRETS}/totp/NAME"
+        )
+    directories = [
+        name for name in stored.catalog.names(DIRECTORY) if stored.catalog.terms(DIRECTORY, name).get("bind_dn")
+    ]
     if directories:
-        yield (f"bind passwords of directories ({some_of(directories)}): for another cluster, provide "
-               f"{SECRETS}/directories/NAME")
+        yield (
+            f"bind passwords of directories ({some_of(directories)}): for another cluster, provide "
+            f"{SECRETS}/directories/NAME"
+        )
     if not export.hashes and (rows := stored.view.rows("SELECT name FROM users WHERE password_hash IS NOT NULL")):
-        names = [name for name, in rows]
+        names = [name for (name,) in rows]
         yield f"passwords of {counted(len(names), 'user')} ({some_of(names)}): --with-hashes adds them"
 
 
@@ -82,8 +90,13 @@ def secrets_of_providers(export: Export) -> Iterator[str]:
 
 def provider_fields(provider: Provider) -> Fields:
     """Returns the fields of the model `Provider`."""
-    return {"issuer": provider.issuer, "client_id": provider.client_id, "scope": provider.scope,
-            "claim": provider.claim, "grants": [f"{value}={role}" for value, role in provider.grants.items()]}
+    return {
+        "issuer": provider.issuer,
+        "client_id": provider.client_id,
+        "scope": provider.scope,
+        "claim": provider.claim,
+        "grants": [f"{value}={role}" for value, role in provider.grants.items()],
+    }
 
 
 def user_provider_fields(provider: Provider) -> Fields:

@@ -53,8 +53,9 @@ GAUGES = {
 
 def _sheets(node: Node) -> SheetApi:
     ports = node.ports
-    return SheetApi(node.state.machine, node.epoch, node.host_keys.list, ports.urls, ports.ftp_members.collect,
-                    ports.gateways)
+    return SheetApi(
+        node.state.machine, node.epoch, node.host_keys.list, ports.urls, ports.ftp_members.collect, ports.gateways
+    )
 
 
 class AccountsFeature(Feature):
@@ -63,16 +64,28 @@ class AccountsFeature(Feature):
     sections = {
         "folders": Section(MODELS[FOLDER], "shared folders, by name", partial(export.export_tenants, FOLDER)),
         "groups": Section(MODELS[GROUP], "groups, by name", partial(export.export_tenants, GROUP)),
-        "directories": Section(DirectoryInFile, "LDAP directories, by name", partial(export.export_tenants, DIRECTORY),
-                               needs_admin=True),
-        "users": Section(UserInFile, "users, by name", partial(export.export_tenants, USER))}
+        "directories": Section(
+            DirectoryInFile, "LDAP directories, by name", partial(export.export_tenants, DIRECTORY), needs_admin=True
+        ),
+        "users": Section(UserInFile, "users, by name", partial(export.export_tenants, USER)),
+    }
     exported_tables = ("users", "user_keys", "totp", "terms", "folders", "memberships", "grants")
-    omissions = (Omission("api_keys", "API keys of users",
-                          "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
-                          "create new ones with raftmft user api-key create", WEB_ACCESS),
-                 Omission("recovery_codes", "recovery codes of users",
-                          "SELECT DISTINCT name FROM recovery_codes JOIN users USING (uid)",
-                          "on another cluster, the users create new ones on their Account page", RELEASE_0_4))
+    omissions = (
+        Omission(
+            "api_keys",
+            "API keys of users",
+            "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
+            "create new ones with raftmft user api-key create",
+            WEB_ACCESS,
+        ),
+        Omission(
+            "recovery_codes",
+            "recovery codes of users",
+            "SELECT DISTINCT name FROM recovery_codes JOIN users USING (uid)",
+            "on another cluster, the users create new ones on their Account page",
+            RELEASE_0_4,
+        ),
+    )
     forms = {**MODELS, "grant": Grant, "directory": DirectoryModel}
     panel = "defaults"
     gauges = GAUGES
@@ -80,8 +93,9 @@ class AccountsFeature(Feature):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self._monitor = DirectoryMonitor(node.logins.directories, node.outages,
-                                         lambda: self._machine.settings.is_paused)
+        self._monitor = DirectoryMonitor(
+            node.logins.directories, node.outages, lambda: self._machine.settings.is_paused
+        )
         node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
 
     def tasks(self) -> list[Task]:
@@ -94,15 +108,23 @@ class AccountsFeature(Feature):
         node = self._node
         state, epoch, kinds = node.state, node.epoch, node.features.kinds
         sheet, invitations = _sheets(node), InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls)
-        return [*UsersApi(state, epoch, kinds, lambda: bool(node.ports.urls())).operations(), *sheet.operations(),
-                *TotpApi(self._machine, node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
-                *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
-                *invitations.operations(), *BulkInvitationsApi(self._machine, epoch, invitations).operations(),
-                *DefaultsApi(state, epoch).operations(), *ClientCertificatesApi(self._machine, epoch).operations(),
-                *LoginCheckApi(self._machine, epoch, node.logins.directories, node.ports.is_served).operations(),
-                *DirectoriesApi(state, epoch, node.logins.directories).operations(),
-                *RenamingApi(state, epoch, node.vault).operations(),
-                *AccountPreviews(state, epoch, kinds).operations(), *UserImportApi(state, epoch).operations()]
+        return [
+            *UsersApi(state, epoch, kinds, lambda: bool(node.ports.urls())).operations(),
+            *sheet.operations(),
+            *TotpApi(self._machine, node.logins.codes).operations(),
+            *ApiKeysApi(state, epoch).operations(),
+            *SessionsApi(state, epoch).operations(),
+            *SharingApi(state, epoch, kinds).operations(),
+            *invitations.operations(),
+            *BulkInvitationsApi(self._machine, epoch, invitations).operations(),
+            *DefaultsApi(state, epoch).operations(),
+            *ClientCertificatesApi(self._machine, epoch).operations(),
+            *LoginCheckApi(self._machine, epoch, node.logins.directories, node.ports.is_served).operations(),
+            *DirectoriesApi(state, epoch, node.logins.directories).operations(),
+            *RenamingApi(state, epoch, node.vault).operations(),
+            *AccountPreviews(state, epoch, kinds).operations(),
+            *UserImportApi(state, epoch).operations(),
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         return failing_directories(self._machine, self._node.outages)
@@ -117,21 +139,40 @@ class SignInFeature(Feature):
     sections = {
         "user_cas": Section(UserCa, "certificate authorities for user logins, by name", export.export_user_cas),
         "bans": Section(Ban, "permanent bans, by address or network", export.export_bans),
-        "oidc": Section(ProviderInFile, "the OpenID Connect provider", export.export_provider, needs_admin=True,
-                        is_named=False),
-        "user_oidc": Section(UserProviderInFile, "the users' OpenID Connect provider", export.export_user_provider,
-                             needs_admin=True, is_named=False, level=WEB_ACCESS)}
+        "oidc": Section(
+            ProviderInFile, "the OpenID Connect provider", export.export_provider, needs_admin=True, is_named=False
+        ),
+        "user_oidc": Section(
+            UserProviderInFile,
+            "the users' OpenID Connect provider",
+            export.export_user_provider,
+            needs_admin=True,
+            is_named=False,
+            level=WEB_ACCESS,
+        ),
+    }
     exported_tables = ("user_cas", "revoked_proofs", "bans", "provider", "user_provider")
     omissions = (
-        Omission("bans", "temporary bans", "SELECT network FROM bans WHERE until_ms > (SELECT time_ms FROM clock)",
-                 "see raftmft ban list"),
-        Omission("revoked_proofs", "revocations of removed certificate authorities",
-                 "SELECT DISTINCT authority FROM revoked_proofs "
-                 "WHERE authority NOT IN (SELECT fingerprint FROM user_cas)",
-                 "revoke them again if you add such an authority"),
-        Omission("user_subjects", "identities that are bound to users",
-                 "SELECT name FROM user_subjects JOIN users USING (uid)",
-                 "another cluster binds each user at the first single sign-on", WEB_ACCESS))
+        Omission(
+            "bans",
+            "temporary bans",
+            "SELECT network FROM bans WHERE until_ms > (SELECT time_ms FROM clock)",
+            "see raftmft ban list",
+        ),
+        Omission(
+            "revoked_proofs",
+            "revocations of removed certificate authorities",
+            "SELECT DISTINCT authority FROM revoked_proofs WHERE authority NOT IN (SELECT fingerprint FROM user_cas)",
+            "revoke them again if you add such an authority",
+        ),
+        Omission(
+            "user_subjects",
+            "identities that are bound to users",
+            "SELECT name FROM user_subjects JOIN users USING (uid)",
+            "another cluster binds each user at the first single sign-on",
+            WEB_ACCESS,
+        ),
+    )
     omitted_secrets = staticmethod(export.secrets_of_providers)
 
     def __init__(self, node: Node) -> None:
@@ -139,11 +180,14 @@ class SignInFeature(Feature):
         state, epoch, logins, https = node.state, node.epoch, node.logins, node.https_services
         self._sign_ins = sign_ins = SignIns(state, epoch, logins)
         https.logins.verifiers[SIGN_IN] = sign_ins.verify
-        https.handlers += [sign_ins, SelfService(state, epoch, logins, sign_ins),
-                           SingleSignOn(state, epoch, logins, sign_ins, node.vault, node.keys.present,
-                                        optional_proxy(node.settings))]
-        self._password_links = PasswordLinks(self._machine, epoch, logins, sign_ins, node.vault, node.me,
-                                             lambda user: _sheets(node).of(user))
+        https.handlers += [
+            sign_ins,
+            SelfService(state, epoch, logins, sign_ins),
+            SingleSignOn(state, epoch, logins, sign_ins, node.vault, node.keys.present, optional_proxy(node.settings)),
+        ]
+        self._password_links = PasswordLinks(
+            self._machine, epoch, logins, sign_ins, node.vault, node.me, lambda user: _sheets(node).of(user)
+        )
         https.handlers.append(self._password_links)
 
     @staticmethod
@@ -162,5 +206,8 @@ class SignInFeature(Feature):
 
     def operations(self) -> list[Operation]:
         state, epoch = self._node.state, self._node.epoch
-        return [*UserOidcApi(state, epoch, self._node.vault).operations(), *UserCasApi(state, epoch).operations(),
-                *BansApi(state, epoch).operations()]
+        return [
+            *UserOidcApi(state, epoch, self._node.vault).operations(),
+            *UserCasApi(state, epoch).operations(),
+            *BansApi(state, epoch).operations(),
+        ]

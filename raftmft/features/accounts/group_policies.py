@@ -40,8 +40,11 @@ SHAPE = {"warnings?": [str]}
 
 def tightens(fields: Fields) -> bool:
     """Returns whether setting these fields of a user or group can stop logins, links or managers."""
-    return ("groups" in fields or any(map(fields.get, REQUIREMENTS))
-            or any(fields.get(field) is False for field in (TOTP_EXEMPT, KEEPS_MANAGERS)))
+    return (
+        "groups" in fields
+        or any(map(fields.get, REQUIREMENTS))
+        or any(fields.get(field) is False for field in (TOTP_EXEMPT, KEEPS_MANAGERS))
+    )
 
 
 async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: str = "") -> dict[str, list[str]]:
@@ -51,12 +54,19 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
     def read(view: StateView) -> list[str]:
         names, lookup = view.catalog.members(group) if group else set(users), cache(view.catalog.show)
         default = view.context.options.get(PROTOCOLS_KEY)
-        return [*of_logins(filter(view.totp.is_outstanding, names), lookup, default, has_provider, view.level),
-                *_of_links(_unprotected_links(view, names, lookup, now_ms())),
-                *of_managers(_taken_from_managers(names, lookup, view.level))]
+        return [
+            *of_logins(filter(view.totp.is_outstanding, names), lookup, default, has_provider, view.level),
+            *_of_links(_unprotected_links(view, names, lookup, now_ms())),
+            *of_managers(_taken_from_managers(names, lookup, view.level)),
+        ]
 
-    if len(users) == 1 and not machine.totp.is_required(*users) and not any(
-            machine.catalog.terms(GROUP, name).keys() & REQUIREMENTS for name in machine.catalog.groups_of(*users)):
+    if (
+        len(users) == 1
+        and not machine.totp.is_required(*users)
+        and not any(
+            machine.catalog.terms(GROUP, name).keys() & REQUIREMENTS for name in machine.catalog.groups_of(*users)
+        )
+    ):
         return {}  # the usual change of one user needs no thread
     lines = await read_view(machine.path, read)
     return {"warnings": lines} if lines else {}
@@ -96,14 +106,19 @@ def warn_in_plan(plan: Plan) -> None:
 
     candidates.update(seeds, catalog.names(USER) if is_default and not was_default else ())
     totp = plan.stored.view.totp
-    names = [name for name in candidates
-             if needs_factor(afterwards, name, is_default)
-             and not seeds.get(name, totp.get(name)) and not totp.is_outstanding(name)]
+    names = [
+        name
+        for name in candidates
+        if needs_factor(afterwards, name, is_default)
+        and not seeds.get(name, totp.get(name))
+        and not totp.is_outstanding(name)
+    ]
     before = cache(catalog.show)
     taken = _taken_from_managers(candidates, afterwards, plan.stored.level)
     taken -= _taken_from_managers({user for _, user in taken}, before, plan.stored.level)
-    links, links_before = (_unprotected_links(plan.stored.view, candidates, lookup, plan.now_ms)
-                           for lookup in (afterwards, before))
+    links, links_before = (
+        _unprotected_links(plan.stored.view, candidates, lookup, plan.now_ms) for lookup in (afterwards, before)
+    )
     logins = of_logins(names, afterwards, default, has_provider, plan.stored.level)
     for line in (*logins, *_of_links(links - links_before), *of_managers(taken)):
         plan.warn(line)
@@ -123,28 +138,39 @@ def _groups(lookup: Lookup, user: str) -> list[Fields]:
 
 def _taken_from_managers(users: Iterable[str], lookup: Lookup, level: int) -> set[tuple[str, str]]:
     """Returns the pairs (group, user) in which a group that only has requirements hides the user from a manager."""
+
     def excludes(group: Fields) -> bool:
         return any(map(group.get, REQUIREMENTS)) and not any(
-            map(group.get, (KEEPS_MANAGERS, "grants", "links", "managers")))
+            map(group.get, (KEEPS_MANAGERS, "grants", "links", "managers"))
+        )
 
     if level < RELEASE_0_5:
         return set()
     managed = (user for user in users if any(group["managers"] for group in _groups(lookup, user)))
-    return {(name, user) for user in managed for name in (lookup(USER, user) or {})["groups"]
-            if excludes(lookup(GROUP, name) or {})}
+    return {
+        (name, user)
+        for user in managed
+        for name in (lookup(USER, user) or {})["groups"]
+        if excludes(lookup(GROUP, name) or {})
+    }
 
 
 def of_managers(taken: Iterable[tuple[str, str]]) -> list[str]:
     """Returns a warning for each group that takes users from their managers. `taken` has pairs (group, user)."""
-    return [f"group {group} takes {some_of([user for _, user in pairs])} from the managers of their other groups; to "
-            f"change that, run raftmft group set {group} --keeps-managers, or set {KEEPS_MANAGERS} in your "
-            "configuration file" for group, pairs in groupby(sorted(taken), itemgetter(0))]
+    return [
+        f"group {group} takes {some_of([user for _, user in pairs])} from the managers of their other groups; to "
+        f"change that, run raftmft group set {group} --keeps-managers, or set {KEEPS_MANAGERS} in your "
+        "configuration file"
+        for group, pairs in groupby(sorted(taken), itemgetter(0))
+    ]
 
 
 def _unprotected_links(view: StateView, users: Iterable[str], lookup: Lookup, time_ms: int) -> set[tuple[str, int]]:
     """Returns the owner and id of each unexpired link that lacks a protection that the owner's groups require."""
-    query = ("SELECT id, l.password_hash != '', emails != '' FROM users CROSS JOIN share_links l USING (uid) "
-             "WHERE users.name = ? AND +expires_ms > ?")
+    query = (
+        "SELECT id, l.password_hash != '', emails != '' FROM users CROSS JOIN share_links l USING (uid) "
+        "WHERE users.name = ? AND +expires_ms > ?"
+    )
     found = set()
     for user in users:
         if links := view.rows(query, user, time_ms, level=RELEASE_0_4):
@@ -155,12 +181,19 @@ def _unprotected_links(view: StateView, users: Iterable[str], lookup: Lookup, ti
 
 def _of_links(links: Collection[tuple[str, int]]) -> list[str]:
     owners = some_of({user for user, _ in links})
-    return [f"{counted(len(links), 'link')} of {owners} cannot be used without the protection that a group requires; "
-            "see raftmft link list"] if links else []
+    return (
+        [
+            f"{counted(len(links), 'link')} of {owners} cannot be used without the protection that a group requires; "
+            "see raftmft link list"
+        ]
+        if links
+        else []
+    )
 
 
-def of_logins(names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...],
-              has_provider: bool, level: int) -> list[str]:
+def of_logins(
+    names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...], has_provider: bool, level: int
+) -> list[str]:
     """Returns warnings about `names`, the users who must enroll. Disabled ones are omitted."""
     users = {name: fields for name in names if (fields := lookup(USER, name)) is not None and fields["enabled"]}
 
@@ -178,15 +211,33 @@ def of_logins(names: Iterable[str], lookup: Lookup, default_protocols: tuple[str
         return level >= RELEASE_0_5 and bool(users[name]["keys"] or lacks_https(name))
 
     cases: list[tuple[Callable[[str], bool], str]] = [
-        (bool, "must enroll a second factor in the web client, and cannot log in with a password or SSH key until "
-               "then: {}"),
-        (needs_invitation, "without the protocol https can enroll only by invitation: {}; run raftmft user invite "
-                           "NAME"),
-        (lambda name: lacks_https(name) and not needs_invitation(name),
-         "cannot enroll without the protocol https: {}; allow it, or run raftmft user totp enable NAME"),
-        (lacks_password, "without a password can enroll only after single sign-on or an invitation: {}" if has_provider
-         else "cannot enroll without a password: {}; run raftmft user invite NAME, or raftmft user totp enable NAME"),
-        (may_be_automated, "may have automated SFTP or FTPS clients, which cannot enter codes: {}; exempt those with "
-                           "raftmft user set NAME --totp-exempt")]
-    return [f"{counted(len(found), 'user')} {text.format(some_of(found))}"
-            for applies, text in cases if (found := list(filter(applies, users)))]
+        (
+            bool,
+            "must enroll a second factor in the web client, and cannot log in with a password or SSH key until "
+            "then: {}",
+        ),
+        (
+            needs_invitation,
+            "without the protocol https can enroll only by invitation: {}; run raftmft user invite NAME",
+        ),
+        (
+            lambda name: lacks_https(name) and not needs_invitation(name),
+            "cannot enroll without the protocol https: {}; allow it, or run raftmft user totp enable NAME",
+        ),
+        (
+            lacks_password,
+            "without a password can enroll only after single sign-on or an invitation: {}"
+            if has_provider
+            else "cannot enroll without a password: {}; run raftmft user invite NAME, or raftmft user totp enable NAME",
+        ),
+        (
+            may_be_automated,
+            "may have automated SFTP or FTPS clients, which cannot enter codes: {}; exempt those with "
+            "raftmft user set NAME --totp-exempt",
+        ),
+    ]
+    return [
+        f"{counted(len(found), 'user')} {text.format(some_of(found))}"
+        for applies, text in cases
+        if (found := list(filter(applies, users)))
+    ]

@@ -57,15 +57,19 @@ async def dependents_of(machine: Machine, features: FeatureKinds, kind: str, nam
 
 
 def _dependents(view: StateView, features: FeatureKinds, kind: str, name: str, is_manager: bool) -> list[str]:
-    holders = [(kind, name)] if kind in (USER, GROUP) else [
-        (grant["kind"], grant["name"]) for grant in view.catalog.grants_of(name)]
+    holders = (
+        [(kind, name)]
+        if kind in (USER, GROUP)
+        else [(grant["kind"], grant["name"]) for grant in view.catalog.grants_of(name)]
+    )
     users = {user for holder in holders for user in _users_of(view, *holder)}
     naming = [sentence for feature in features for sentence in feature.dependents(view, kind, name, is_manager)]
     return naming + _stopped(view, features, users, without(view.catalog.show, kind, name), is_manager)
 
 
-def _stopped(view: StateView, features: FeatureKinds, users: Collection[str], afterwards: Lookup,
-             is_manager: bool = False) -> list[str]:
+def _stopped(
+    view: StateView, features: FeatureKinds, users: Collection[str], afterwards: Lookup, is_manager: bool = False
+) -> list[str]:
     return [sentence for feature in features for sentence in feature.stopped_by(view, users, afterwards, is_manager)]
 
 
@@ -90,10 +94,15 @@ def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_re
             elif rights_of(grant.rights):
                 locked_out[grant.folder].add(user)
     impact.count("users", Amount(len(set().union(*locked_out.values()))))
-    impact.lines += [f"Removes access to folder {folder} from {counted(len(names), 'user')}: {some_of(names)}."
-                     for folder, names in sorted(locked_out.items())]
-    impact.warnings += [f"Other grants of folder {folder} still apply to {counted(len(names), 'user')}, and may allow "
-                        f"more or less: {some_of(names)}." for folder, names in sorted(changed.items())]
+    impact.lines += [
+        f"Removes access to folder {folder} from {counted(len(names), 'user')}: {some_of(names)}."
+        for folder, names in sorted(locked_out.items())
+    ]
+    impact.warnings += [
+        f"Other grants of folder {folder} still apply to {counted(len(names), 'user')}, and may allow "
+        f"more or less: {some_of(names)}."
+        for folder, names in sorted(changed.items())
+    ]
 
 
 def group_removal(view: StateView, name: str) -> Impact:
@@ -121,26 +130,37 @@ def membership_removal(view: StateView, features: FeatureKinds, name: str, user:
     impact = Impact()
     _leave_group(view, impact, name, [user])
     impact.warnings += _stopped(view, features, [user], without_membership(view.catalog.show, name, user))
-    impact.warnings += [f"Rule {rule.name} applies to group {name}, and may no longer apply to this user."
-                        for rule in RuleStore(view.catalog).containing(plain_part(name)) if name in rule.spec["groups"]]
+    impact.warnings += [
+        f"Rule {rule.name} applies to group {name}, and may no longer apply to this user."
+        for rule in RuleStore(view.catalog).containing(plain_part(name))
+        if name in rule.spec["groups"]
+    ]
     return impact
 
 
-def revocation(view: StateView, features: FeatureKinds, folder: str, kind: str, name: str, at: str | None,
-               path: str | None) -> Impact:
+def revocation(
+    view: StateView, features: FeatureKinds, folder: str, kind: str, name: str, at: str | None, path: str | None
+) -> Impact:
     """Previews revoking a user's or group's grants. Raises Refuse if none matches."""
+
     def is_removed(grant: Grant) -> bool:
         return grant[:3] == (kind, name, folder) and at in (None, grant.at) and path in (None, grant.path)
 
     view.catalog.require(kind, name)
-    if not any(is_removed(Grant(kind, name, one["folder"], one["at"], one["path"], one["rights"]))
-               for one in view.catalog.grants(kind, name)):
+    if not any(
+        is_removed(Grant(kind, name, one["folder"], one["at"], one["path"], one["rights"]))
+        for one in view.catalog.grants(kind, name)
+    ):
         raise Refuse(Code.NOT_FOUND, f"the {kind} {name} has no such grant; see raftmft folder show")
     impact = Impact()
     users = _users_of(view, kind, name)
     add_lost_access(view, impact, users, is_removed)
-    afterwards = without_grants(view.catalog.show, lambda of_kind, of_name, one: is_removed(
-        Grant(of_kind, of_name, one["folder"], one["at"], one["path"], one["rights"])))
+    afterwards = without_grants(
+        view.catalog.show,
+        lambda of_kind, of_name, one: is_removed(
+            Grant(of_kind, of_name, one["folder"], one["at"], one["path"], one["rights"])
+        ),
+    )
     impact.warnings += _stopped(view, features, users, afterwards)
     return impact
 
@@ -152,16 +172,20 @@ def directory_removal(view: StateView, name: str) -> Impact:
     impact = Impact()
     impact.count("users", Amount(len(users)))
     if users:
-        impact.lines.append(f"{counted(len(users), 'user')} can no longer log in: {some_of(users)}. Their accounts and "
-                            "files are kept.")
+        impact.lines.append(
+            f"{counted(len(users), 'user')} can no longer log in: {some_of(users)}. Their accounts and files are kept."
+        )
     return impact
 
 
 def add_ended_sessions(view: StateView, impact: Impact, where: str, *values: object) -> None:
     """Adds the sessions that match a condition on the table `sessions`, and their uploads."""
     impact.lose("sessions", view.total(f"sessions WHERE {where}", *values), "Ends")
-    impact.lose("uploads", view.total(f"uploads WHERE session IN (SELECT id FROM sessions WHERE {where})", *values),
-                "Interrupts")
+    impact.lose(
+        "uploads",
+        view.total(f"uploads WHERE session IN (SELECT id FROM sessions WHERE {where})", *values),
+        "Interrupts",
+    )
 
 
 def user_disabling(view: StateView, features: FeatureKinds, name: str, uid: int, is_manager: bool) -> Impact:
@@ -207,9 +231,13 @@ def authority_removal(view: StateView, name: str) -> Impact:
     """Previews the removal of a user certificate authority. Raises Refuse if it does not exist."""
     if not view.rows("SELECT 1 FROM user_cas WHERE name = ?", name):
         raise Refuse(Code.NOT_FOUND, "there is no such certificate authority; see raftmft user-ca list")
-    users = [user for user, in view.rows("SELECT name FROM users WHERE enabled AND password_hash IS NULL AND uid NOT "
-                                         "IN (SELECT uid FROM user_keys)")
-             if not view.catalog.terms(USER, user).get("directory")]
+    users = [
+        user
+        for (user,) in view.rows(
+            "SELECT name FROM users WHERE enabled AND password_hash IS NULL AND uid NOT IN (SELECT uid FROM user_keys)"
+        )
+        if not view.catalog.terms(USER, user).get("directory")
+    ]
     impact = Impact(lines=["Certificates of this authority are no longer accepted. Existing sessions continue."])
     impact.count("authorities", Amount(1))
     if users:
@@ -222,8 +250,9 @@ def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) 
     add_lost_access(view, impact, users, lambda grant: grant[:2] == (GROUP, group))
     terms = view.catalog.terms(GROUP, group)
     if limits := [limit for limit in _GROUP_LIMITS if terms.get(limit)]:
-        impact.warnings.append(f"The limits of group {group} ({', '.join(limits)}) no longer apply to "
-                               f"{some_of(users)}.")
+        impact.warnings.append(
+            f"The limits of group {group} ({', '.join(limits)}) no longer apply to {some_of(users)}."
+        )
     if terms.get(TOTP_REQUIRED):
         impact.warnings.append(f"Group {group} no longer requires a second factor from {some_of(users)}.")
     if terms.get(TOTP_EXEMPT):
@@ -231,8 +260,10 @@ def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) 
     if terms.get(SELF_SERVICE_OFF):
         impact.warnings.append(f"Group {group} no longer turns self-service off for {some_of(users)}.")
     if terms.get(TRASH):
-        impact.warnings.append(f"The default trash of group {group} no longer applies to {some_of(users)}. Files that "
-                               "are already in the trash keep their period.")
+        impact.warnings.append(
+            f"The default trash of group {group} no longer applies to {some_of(users)}. Files that "
+            "are already in the trash keep their period."
+        )
     if terms.get("protocols"):
         _add_protocol_changes(view, impact, group, users)
 
@@ -251,16 +282,22 @@ def _add_protocol_changes(view: StateView, impact: Impact, group: str, users: li
     losing: dict[str, list[str]] = defaultdict(list)
     gaining: dict[str, list[str]] = defaultdict(list)
     for user in users:
-        remaining = [view.catalog.terms(USER, user).get("protocols"),
-                     *(of_group[name] for name in view.catalog.groups_of(user) if name != group)]
+        remaining = [
+            view.catalog.terms(USER, user).get("protocols"),
+            *(of_group[name] for name in view.catalog.groups_of(user) if name != group),
+        ]
         before, after = allowed([*remaining, of_group[group]]), allowed(remaining)
         for protocol in before ^ after:
             if protocol != AS2 or as2_profiles.partners_of(user):
                 (losing if protocol in before else gaining)[protocol].append(user)
-    impact.lines += [f"{counted(len(names), 'user')} can no longer use {protocol.upper()}, and such sessions end: "
-                     f"{some_of(names)}." for protocol, names in sorted(losing.items())]
-    impact.warnings += [f"{counted(len(names), 'user')} can then also use {protocol.upper()}: {some_of(names)}."
-                        for protocol, names in sorted(gaining.items())]
+    impact.lines += [
+        f"{counted(len(names), 'user')} can no longer use {protocol.upper()}, and such sessions end: {some_of(names)}."
+        for protocol, names in sorted(losing.items())
+    ]
+    impact.warnings += [
+        f"{counted(len(names), 'user')} can then also use {protocol.upper()}: {some_of(names)}."
+        for protocol, names in sorted(gaining.items())
+    ]
 
 
 def without(lookup: Lookup, kind: str, name: str) -> Lookup:
@@ -272,6 +309,7 @@ def without(lookup: Lookup, kind: str, name: str) -> Lookup:
 
 def without_grants(lookup: Lookup, is_removed: Callable[[str, str, Fields], bool]) -> Lookup:
     """Like `without`. `is_removed` gets the kind and name of a user or group, and one of its grants."""
+
     def changed(kind: str, name: str) -> Fields | None:
         fields = lookup(kind, name)
         return fields and fields | {"grants": [one for one in fields["grants"] if not is_removed(kind, name, one)]}
@@ -281,6 +319,7 @@ def without_grants(lookup: Lookup, is_removed: Callable[[str, str, Fields], bool
 
 def without_membership(lookup: Lookup, group: str, user: str) -> Lookup:
     """Like `without`, for one user's membership of a group."""
+
     def changed(kind: str, name: str) -> Fields | None:
         fields = lookup(kind, name)
         if fields is None or (kind, name) != (USER, user):

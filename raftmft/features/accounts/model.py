@@ -34,10 +34,11 @@ class UserCa(Resource):
     unknown: ClassVar[str] = "a certificate authority has no field"
 
     key: Annotated[str, Field(max_length=MAX_KEY_CHARS), AfterValidator(_key)] = Field(
-        description="the certificate authority's OpenSSH public key line")
-    revoked: Annotated[list[Annotated[str, Field(max_length=MAX_REVOKED_CHARS)]],
-                       values.from_texts(lambda texts: sorted(set(texts)))] = Field(
-        [], description="the revoked certificates, each like 'serial 7', 'id laptop' or 'key SHA256:...'")
+        description="the certificate authority's OpenSSH public key line"
+    )
+    revoked: Annotated[
+        list[Annotated[str, Field(max_length=MAX_REVOKED_CHARS)]], values.from_texts(lambda texts: sorted(set(texts)))
+    ] = Field([], description="the revoked certificates, each like 'serial 7', 'id laptop' or 'key SHA256:...'")
 
 
 class Ban(Resource):
@@ -46,7 +47,8 @@ class Ban(Resource):
     unknown: ClassVar[str] = "a ban has no field"
 
     reason: Annotated[str, Field(max_length=MAX_REASON_CHARS)] = Field(
-        "", description="the reason for the ban, which is shown in the list of bans")
+        "", description="the reason for the ban, which is shown in the list of bans"
+    )
     force: values.Flag = Field(False, description="allow a ban that covers loopback or every address")
 
 
@@ -87,19 +89,23 @@ class _Client(Resource):
     unknown: ClassVar[str] = "the provider has no field"
 
     issuer: Annotated[str, Field(max_length=512), AfterValidator(_issuer)] = Field(
-        description="the provider's issuer URL")
+        description="the provider's issuer URL"
+    )
     client_id: Annotated[str, Field(max_length=512)] = Field(description="this cluster's client id at the provider")
     scope: Annotated[str, Field(max_length=512), AfterValidator(_scope)] = Field(
-        "openid profile email", description="the scopes to request; default: openid profile email")
+        "openid profile email", description="the scopes to request; default: openid profile email"
+    )
 
 
 class Provider(_Client):
     """The OpenID Connect provider through which administrators sign in."""
 
     claim: Annotated[str, Field(max_length=256), AfterValidator(lambda text: text or "groups")] = Field(
-        "groups", description="the claim whose values determine an administrator's role; default: groups")
+        "groups", description="the claim whose values determine an administrator's role; default: groups"
+    )
     grants: Annotated[list[Annotated[str, Field(max_length=256)]], values.from_texts(_grants)] = Field(
-        description="the role for each value of the claim, as VALUE=ROLE, like sftp-admins=admin")
+        description="the role for each value of the claim, as VALUE=ROLE, like sftp-admins=admin"
+    )
 
 
 class ProviderInFile(Provider):
@@ -118,7 +124,8 @@ class UserProvider(_Client):
     """The OpenID Connect provider through which users sign in to the web client."""
 
     claim: Annotated[str, Field(max_length=256), AfterValidator(_user_claim)] = Field(
-        description="the claim that contains the name of an existing user, like preferred_username or email")
+        description="the claim that contains the name of an existing user, like preferred_username or email"
+    )
 
 
 class UserProviderInFile(UserProvider):

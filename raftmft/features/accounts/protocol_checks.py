@@ -26,9 +26,10 @@ def allowed_protocols(machine: Machine, user: str) -> list[str]:
 
 def restriction(machine: Machine, user: Fields, protocol: str) -> str:
     """Returns which setting denies the protocol to a user with these fields, or "" if none does."""
-    settings = {"the user's setting": user.get("protocols"),
-                **{f"the group {name}": machine.catalog.terms(GROUP, name).get("protocols")
-                   for name in user.get("groups", ())}}
+    settings = {
+        "the user's setting": user.get("protocols"),
+        **{f"the group {name}": machine.catalog.terms(GROUP, name).get("protocols") for name in user.get("groups", ())},
+    }
     lists = {holder: parse_protocols(text) for holder, text in settings.items() if text}
     for holder, names in (lists or {f"the option {PROTOCOLS_KEY}": machine.options.get(PROTOCOLS_KEY)}).items():
         if not is_allowed(protocol, [names]):
@@ -62,8 +63,10 @@ def former_address_warnings(name: str, address: str) -> list[str]:
     """Warns if the name of a user who gets this address is another address."""
     if folded_address(name) in ("", folded_address(address)):
         return []
-    return [f"the address {name} gets no more mail, but is still the user name and therefore signs in; to change "
-            f"that, an operator can run raftmft user rename {shlex.join([name, address or 'NEW_NAME'])}"]
+    return [
+        f"the address {name} gets no more mail, but is still the user name and therefore signs in; to change "
+        f"that, an operator can run raftmft user rename {shlex.join([name, address or 'NEW_NAME'])}"
+    ]
 
 
 def shared_address_warnings(machine: Machine, name: str) -> list[str]:
@@ -72,5 +75,8 @@ def shared_address_warnings(machine: Machine, name: str) -> list[str]:
     if not address:
         return []
     users = {machine.catalog.user_for_sign_in(address), *machine.catalog.users_with_email(address, 2)}
-    return [] if users == {name} else [
-        f"another user also has the address {address}; users who share one must sign in with their user names"]
+    return (
+        []
+        if users == {name}
+        else [f"another user also has the address {address}; users who share one must sign in with their user names"]
+    )

@@ -19,8 +19,14 @@ from raftmft.node.host.clock import now_ms
 from raftmft.text.display import counted
 
 REMAINING = [{"kind": str, "count": int}]
-_REVOCABLE = {"sessions": "open session", "sign_ins": "web sign-in", "ssh_keys": "SSH key", "api_keys": "API key",
-              "links": "link", "password_tokens": "invitation or reset link"}
+_REVOCABLE = {
+    "sessions": "open session",
+    "sign_ins": "web sign-in",
+    "ssh_keys": "SSH key",
+    "api_keys": "API key",
+    "links": "link",
+    "password_tokens": "invitation or reset link",
+}
 """The noun for each field of Access that UserRevoke ends."""
 
 
@@ -44,15 +50,21 @@ def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> d
     access = machine.access.of(name, now_ms())
     warnings = list(_revocable(machine, name, access))
     if access.has_password and command.password_hash is None:
-        warnings.append("The password is unchanged, so anyone who knows it can log in again. To prevent that, run "
-                        f"raftmft user revoke {shlex.quote(name)} with --password-stdin or --remove-password.")
+        warnings.append(
+            "The password is unchanged, so anyone who knows it can log in again. To prevent that, run "
+            f"raftmft user revoke {shlex.quote(name)} with --password-stdin or --remove-password."
+        )
     warnings += _lasting(name, access)
     if machine.totp.get(name) is not None:
-        warnings.append("The second factor is kept. If an intruder may have set it up or replaced it, run raftmft user "
-                        f"totp enable {shlex.quote(name)}.")
+        warnings.append(
+            "The second factor is kept. If an intruder may have set it up or replaced it, run raftmft user "
+            f"totp enable {shlex.quote(name)}."
+        )
     if (had_keys or command.password_hash is not None) and not access.directory:
-        warnings.append("If a file for raftmft apply has the old SSH keys or password hash, remove them there too, or "
-                        "the next apply restores them.")
+        warnings.append(
+            "If a file for raftmft apply has the old SSH keys or password hash, remove them there too, or "
+            "the next apply restores them."
+        )
     return _answer(machine, name, access, [*warnings, *_lockout(access)])
 
 
@@ -74,16 +86,25 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
     lose("sessions", access.sessions, f"Ends {counted(access.sessions, 'session')}, with any transfers in progress.")
     lose("sign_ins", access.sign_ins, f"Ends {counted(access.sign_ins, 'web sign-in')}.")
     lose("links", access.links, f"Deletes {counted(access.links, 'link')}, and disconnects any visitors.")
-    lose("password_tokens", access.password_tokens,
-         f"Withdraws {counted(access.password_tokens, _REVOCABLE['password_tokens'])}.")
+    lose(
+        "password_tokens",
+        access.password_tokens,
+        f"Withdraws {counted(access.password_tokens, _REVOCABLE['password_tokens'])}.",
+    )
     codes = machine.totp.recovery.count(user.uid)
     lose("recovery_codes", codes, f"Deletes {counted(codes, 'recovery code')}.")
     lose("api_keys", len(api_keys), f"Deletes {counted(len(api_keys), 'API key')}: {some_of(api_keys)}.")
-    lose("passwords", int(bool(user.password_hash) and (sets_password or removes_password)),
-         f"{'Replaces' if sets_password else 'Removes'} the password.")
+    lose(
+        "passwords",
+        int(bool(user.password_hash) and (sets_password or removes_password)),
+        f"{'Replaces' if sets_password else 'Removes'} the password.",
+    )
     impact.count("ssh_keys", Amount(len(keys)))
-    impact.lines += [f"Removes the SSH key {key.fingerprint}{comment and f' ({comment})'}."
-                     for key in keys for comment in [described(key.line)[2]]]
+    impact.lines += [
+        f"Removes the SSH key {key.fingerprint}{comment and f' ({comment})'}."
+        for key in keys
+        for comment in [described(key.line)[2]]
+    ]
     if access.has_password and not (sets_password or removes_password):
         impact.warnings.append("Unless you replace or remove the password, anyone who knows it can log in again.")
     afterwards = replace(access, has_password=sets_password or (access.has_password and not removes_password))
@@ -93,42 +114,59 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
 
 def _answer(machine: Machine, name: str, access: Access, warnings: list[str]) -> dict[str, Any]:
     counts = {kind: getattr(access, kind) for kind in _REVOCABLE} | {
-        "password": access.has_password, "directory": bool(access.directory), "user_cas": access.user_cas,
-        "ftps_certificates": access.ftps_certificates, "single_sign_on": access.has_single_sign_on,
-        "reset_by_mail": bool(access.reset_mailbox), "as2_partners": access.as2_partners}
+        "password": access.has_password,
+        "directory": bool(access.directory),
+        "user_cas": access.user_cas,
+        "ftps_certificates": access.ftps_certificates,
+        "single_sign_on": access.has_single_sign_on,
+        "reset_by_mail": bool(access.reset_mailbox),
+        "as2_partners": access.as2_partners,
+    }
     if warnings and (user := machine.users.get(name)) is not None and not user.enabled:
         warnings.insert(0, "The user is disabled, so nobody can log in now. The rest applies once you enable it.")
-    return {"remaining_access": [{"kind": kind, "count": int(count)} for kind, count in counts.items() if count],
-            "warnings": warnings}
+    return {
+        "remaining_access": [{"kind": kind, "count": int(count)} for kind, count in counts.items() if count],
+        "warnings": warnings,
+    }
 
 
 def _revocable(machine: Machine, name: str, access: Access) -> Iterator[str]:
     if found := [counted(count, noun) for kind, noun in _REVOCABLE.items() if (count := getattr(access, kind))]:
         yield f"Access to the account is still possible through {', '.join(found)}."
         if machine.settings.level >= UserRevoke.feature_level:
-            yield (f"If the account may be compromised, run raftmft user revoke {shlex.quote(name)}, or use Revoke "
-                   "access in the panel.")
+            yield (
+                f"If the account may be compromised, run raftmft user revoke {shlex.quote(name)}, or use Revoke "
+                "access in the panel."
+            )
         else:
-            yield (f"If the account may be compromised, run raftmft user disable {shlex.quote(name)}, because raftmft "
-                   f"user revoke needs feature level {UserRevoke.feature_level}.")
+            yield (
+                f"If the account may be compromised, run raftmft user disable {shlex.quote(name)}, because raftmft "
+                f"user revoke needs feature level {UserRevoke.feature_level}."
+            )
 
 
 def _lasting(name: str, access: Access) -> Iterator[str]:
     """Describes the ways in that depend on something outside the account."""
     if access.directory:
-        yield (f"The password and SSH keys in the LDAP directory {access.directory} still give access, and the next "
-               "login copies the keys from there. Change them in the directory.")
+        yield (
+            f"The password and SSH keys in the LDAP directory {access.directory} still give access, and the next "
+            "login copies the keys from there. Change them in the directory."
+        )
     if access.reset_mailbox and access.has_password:
         yield f"Anyone who can read the mail to {access.reset_mailbox} can reset the password."
     if access.has_single_sign_on:
         identity = "The bound identity" if access.is_bound else "An identity with this user's name"
         yield f"{identity} can still use single sign-on. Secure it at the identity provider."
     if access.as2_partners:
-        yield (f"{counted(access.as2_partners, 'AS2 partner')} can still upload as {name}. If a partner's key may be "
-               "compromised, run raftmft as2 partner certificate remove.")
+        yield (
+            f"{counted(access.as2_partners, 'AS2 partner')} can still upload as {name}. If a partner's key may be "
+            "compromised, run raftmft as2 partner certificate remove."
+        )
     if access.user_cas:
-        yield (f"An SSH certificate for {name} from {counted(access.user_cas, 'trusted CA')} still gives access. "
-               "Revoke certificates with raftmft user-ca revoke.")
+        yield (
+            f"An SSH certificate for {name} from {counted(access.user_cas, 'trusted CA')} still gives access. "
+            "Revoke certificates with raftmft user-ca revoke."
+        )
     if access.ftps_certificates and (access.has_password or access.directory):
         yield f"FTPS still accepts {counted(access.ftps_certificates, 'client certificate')}, with the password."
 

@@ -30,11 +30,19 @@ def user_removal(view: StateView, name: str) -> Impact:
     is_kept = view.level >= SAFE_TRASH
     impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
     impact.lose("partials", view.total(f"{_partials(view)} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
-    received = view.total("sendings s CROSS JOIN dentries d ON parent = s.inode CROSS JOIN inodes i ON i.id = d.inode "
-                          "WHERE s.uid = ? AND s.kind = ?", uid, REQUEST, size="size", level=RELEASE_0_5)
+    received = view.total(
+        "sendings s CROSS JOIN dentries d ON parent = s.inode CROSS JOIN inodes i ON i.id = d.inode "
+        "WHERE s.uid = ? AND s.kind = ?",
+        uid,
+        REQUEST,
+        size="size",
+        level=RELEASE_0_5,
+    )
     if received.number:
-        impact.warnings.append(f"This includes {received.text('files')} that the user has received by requests and not "
-                               f"moved out of /{name}{path_text(STORAGE)}.")
+        impact.warnings.append(
+            f"This includes {received.text('files')} that the user has received by requests and not "
+            f"moved out of /{name}{path_text(STORAGE)}."
+        )
     add_ended_sessions(view, impact, "uid = ?", uid)
     if is_kept and elsewhere.number:
         impact.lines.append(f"Keeps {elsewhere.text('held_files')} in shared folders.")
@@ -52,12 +60,15 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
     ((tree, files, size),) = view.rows("SELECT id, files, file_bytes FROM folders WHERE name = ?", name)
     impact = _tree_removal(view, tree, Amount(files, size), Amount(0))
     impact.lose("partials", view.total(f"{_partials(view)} WHERE directory.uid = ?", tree, size="p.size"))
-    impact.lose("uploads", view.total("uploads u JOIN inodes directory ON directory.id = u.parent WHERE "
-                                      "directory.uid = ?", tree), "Interrupts")
+    impact.lose(
+        "uploads",
+        view.total("uploads u JOIN inodes directory ON directory.id = u.parent WHERE directory.uid = ?", tree),
+        "Interrupts",
+    )
     add_lost_access(view, impact, view.catalog.names(USER), lambda grant: grant.folder == name)
     _add_surviving_events(view, impact, tree)
     impact.lines += MessageStore(view.context).remaining_in(f"/:{name}")
-    for source, in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}", level=AUTOMATION):
+    for (source,) in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}", level=AUTOMATION):
         impact.refusal = f"the folder is the archive of {source}; first change that with raftmft retention set"
     if not force and (files or restorable):
         impact.refusal = f"the folder {name} is not empty; add --force to delete its files"

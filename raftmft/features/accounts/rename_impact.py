@@ -62,22 +62,33 @@ def _add_directories(view: StateView, plan: RenamePlan, impact: Impact) -> None:
         top = "/" + one.target.split("/", 2)[2]
         if one.inode:
             impact.lines.append(f"Renames {one.location} to {one.target}, also for the folder's other users.")
-        if one.is_taken or view.rows("SELECT 1 FROM kept WHERE tree = ? AND path >= ? AND path < ? LIMIT 1",
-                                     one.tree, f"{top}/", f"{top}0"):
+        if one.is_taken or view.rows(
+            "SELECT 1 FROM kept WHERE tree = ? AND path >= ? AND path < ? LIMIT 1", one.tree, f"{top}/", f"{top}0"
+        ):
             impact.warnings.append(f"The user gains access to the existing files or trash of {one.target}.")
-        for kind, name in view.rows("SELECT DISTINCT kind, g.name FROM grants g JOIN folders f ON f.name = folder "
-                                    "WHERE id = ? AND instr(subdirectory || path || '/', ?) = 1", one.tree, f"{top}/"):
+        for kind, name in view.rows(
+            "SELECT DISTINCT kind, g.name FROM grants g JOIN folders f ON f.name = folder "
+            "WHERE id = ? AND instr(subdirectory || path || '/', ?) = 1",
+            one.tree,
+            f"{top}/",
+        ):
             impact.warnings.append(f"The {kind} {name} has a grant for {one.target}, which gets this user's files.")
     if plan.protected:
-        impact.lines.append(f"Two keepers must each run this command, because {some_of(plan.protected)} is write-once "
-                            "or under a legal hold. The protection continues.")
-    for group, folder, template in view.rows("SELECT DISTINCT name, folder, subdirectory FROM grants WHERE kind = ? "
-                                             "AND instr(subdirectory, ?)", GROUP, USER_PLACEHOLDER):
+        impact.lines.append(
+            f"Two keepers must each run this command, because {some_of(plan.protected)} is write-once "
+            "or under a legal hold. The protection continues."
+        )
+    for group, folder, template in view.rows(
+        "SELECT DISTINCT name, folder, subdirectory FROM grants WHERE kind = ? AND instr(subdirectory, ?)",
+        GROUP,
+        USER_PLACEHOLDER,
+    ):
         impact.warnings += [
             f"{one.location} cannot be renamed to {one.target}. A later member of group {group} named "
             f"{plan.old} would get it; move it away with raftmft file move."
             for one in of_template(view.fs.namespace, folder, template, plan.old, plan.new)
-            if one.inode and one.location not in plan.translation.directories]
+            if one.inode and one.location not in plan.translation.directories
+        ]
 
 
 def _add_address(view: StateView, plan: RenamePlan, email: str, impact: Impact) -> None:
@@ -86,16 +97,19 @@ def _add_address(view: StateView, plan: RenamePlan, email: str, impact: Impact) 
     else:
         impact.warnings.append("The email address is removed, so the user gets no mail; set one with --email.")
     if view.rows("SELECT 1 FROM password_tokens WHERE uid = ? AND expires_ms", plan.uid):
-        impact.warnings.append("The pending invitation or password reset ends with the old address; invite the user "
-                               "again.")
+        impact.warnings.append(
+            "The pending invitation or password reset ends with the old address; invite the user again."
+        )
 
 
 def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Iterator[str]:
     old, new, catalog = plan.old, plan.new, view.catalog
     terms = catalog.terms(USER, old)
     if directory := terms.get("directory"):
-        yield (f"LDAP directory {directory} decides who {new} is. Rename the user there too, or a login as {old} may "
-               "create an empty account.")
+        yield (
+            f"LDAP directory {directory} decides who {new} is. Rename the user there too, or a login as {old} may "
+            "create an empty account."
+        )
     if view.rows("SELECT 1 FROM user_subjects WHERE uid = ?", plan.uid):
         yield f"Single sign-on still admits the same identity, whether the provider names it {old} or {new}."
     elif view.rows("SELECT 1 FROM user_provider"):
@@ -123,8 +137,10 @@ def _add_rules(view: StateView, plan: RenamePlan, impact: Impact) -> None:
         if INSPECT in before["on"] and before["enabled"]:
             for location, was, becomes in _coverage(translation, before, after):
                 if becomes < was:
-                    impact.refusal = (f"rule {name} would no longer inspect all that it does in {location}; first give "
-                                      "it an absolute path, or change its exclusions")
+                    impact.refusal = (
+                        f"rule {name} would no longer inspect all that it does in {location}; first give "
+                        "it an absolute path, or change its exclusions"
+                    )
         lines = [action.get("line", "") for action in all_actions(after) if kind_of(action) not in NOTIFICATIONS]
         has_group = not before["groups"] or groups.intersection(before["groups"])
         if has_group and plan.old in (before["users"] or [plan.old]) and any(map(_NAME_PLACEHOLDER.search, lines)):
@@ -132,9 +148,11 @@ def _add_rules(view: StateView, plan: RenamePlan, impact: Impact) -> None:
         if _mentions(plan, [action.get("line", "").partition(" ")[2] for action in all_actions(after)]):
             impact.warnings.append(f"An action of rule {name} still contains '{plan.old}'; check whether it should.")
     if templated:
-        impact.warnings.append(f"Placeholders give the new name in {counted(len(templated), 'rule')}: "
-                               f"{some_of(templated)}. Earlier deliveries stay where they are, and those of a later "
-                               f"{plan.old} would join them; move them with raftmft file move.")
+        impact.warnings.append(
+            f"Placeholders give the new name in {counted(len(templated), 'rule')}: "
+            f"{some_of(templated)}. Earlier deliveries stay where they are, and those of a later "
+            f"{plan.old} would join them; move them with raftmft file move."
+        )
 
 
 def _selection_warnings(label: str, plan: RenamePlan, before: Json, after: Json) -> Iterator[str]:
@@ -149,6 +167,7 @@ def _selection_warnings(label: str, plan: RenamePlan, before: Json, after: Json)
 
 def _coverage(translation: Translation, before: Json, after: Json) -> Iterator[tuple[str, int, int]]:
     """Yields how much of each renamed directory a rule or expectation selects, before and after the rename."""
+
     def selected(spec: Json, location: str) -> int:
         selection, directory = selection_of(spec), Directory(location, "", None)
         if not selection.reaches(directory):

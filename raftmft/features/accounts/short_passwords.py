@@ -20,22 +20,31 @@ def attention(machine: Machine) -> Iterator[Entry]:
     if machine.settings.level < RELEASE_0_5 or length >= DEFAULT_CHOSEN_LENGTH:
         return
     if (row := machine.options.row(CHOSEN_LENGTH_KEY)) and not row.is_set:
-        yield Entry("short-passwords", 1, f"Users can choose passwords of only {counted(length, 'character')}. Set "
-                    f"{CHOSEN_LENGTH_KEY} to {DEFAULT_CHOSEN_LENGTH}, as in new clusters, or to {length} to keep "
-                    "allowing that. Existing passwords stay valid.",
-                    f"raftmft config set {CHOSEN_LENGTH_KEY} {DEFAULT_CHOSEN_LENGTH}")
+        yield Entry(
+            "short-passwords",
+            1,
+            f"Users can choose passwords of only {counted(length, 'character')}. Set "
+            f"{CHOSEN_LENGTH_KEY} to {DEFAULT_CHOSEN_LENGTH}, as in new clusters, or to {length} to keep "
+            "allowing that. Existing passwords stay valid.",
+            f"raftmft config set {CHOSEN_LENGTH_KEY} {DEFAULT_CHOSEN_LENGTH}",
+        )
 
 
 def report_in_plan(plan: Plan) -> None:
     """Reports the end of a protection if a plan resets the minimum to the default of an upgraded cluster."""
-    changed = {step.name: step.fields["value"] for step in plan.steps
-               if isinstance(step, Change) and step.kind == OPTION}
+    changed = {
+        step.name: step.fields["value"] for step in plan.steps if isinstance(step, Change) and step.kind == OPTION
+    }
     if changed.get(CHOSEN_LENGTH_KEY) != "":
         return
     rows = [row for row in plan.stored.option_rows if row.key in (CHOSEN_LENGTH_KEY, LENGTH_KEY)]
     before = max(int(row.value) for row in rows)
     after = max(int(changed.get(row.key, row.value) or row.default) for row in rows)
     if after < min(before, DEFAULT_CHOSEN_LENGTH):
-        plan.lose(f"change option {CHOSEN_LENGTH_KEY}", [
-            f"users can then choose passwords of only {counted(after, 'character')}; to prevent that, set the option "
-            "in the file"])
+        plan.lose(
+            f"change option {CHOSEN_LENGTH_KEY}",
+            [
+                f"users can then choose passwords of only {counted(after, 'character')}; to prevent that, set the option "
+                "in the file"
+            ],
+        )

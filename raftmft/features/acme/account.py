@@ -49,8 +49,9 @@ class Account:
 
     async def send_contact(self, client: Client) -> None:
         """Sets the account's contact to that of the settings."""
-        await client.post(client.account_url, {"contact": self._contact}, "the contact",
-                          "give another address with --contact")
+        await client.post(
+            client.account_url, {"contact": self._contact}, "the contact", "give another address with --contact"
+        )
 
     async def update_contact(self, client: Client) -> None:
         """Sends the contact if the CA may have another. A refusal does not stop the order; a later job reports it."""
@@ -86,8 +87,11 @@ class Account:
         key = stored_key or make_key()
         if stored_key is None:
             sealed = (await state.seal(ACCOUNT_KEY, key)).hex()
-            await (state.commit(AcmeNextKey(*state.attempt, bytes.fromhex(sealed))) if state.is_upgraded else
-                   state.save(sealed_account_key=bytes.fromhex(sealed)))
+            await (
+                state.commit(AcmeNextKey(*state.attempt, bytes.fromhex(sealed)))
+                if state.is_upgraded
+                else state.save(sealed_account_key=bytes.fromhex(sealed))
+            )
         client = Client(self._send, self._directory, key)
         await self._register(client, may_exist=stored_key is not None)
         await self._save(client, sealed)
@@ -97,8 +101,9 @@ class Account:
         spec, eab_key = self._spec, self._state.open(EAB_KEY, self._state.read().sealed_eab_key)
         try:
             if spec["eab_kid"] and not eab_key:
-                raise AcmeError("the key of the external account is not available", "give it with --eab-key-file",
-                                status=401)  # as the CA would answer
+                raise AcmeError(
+                    "the key of the external account is not available", "give it with --eab-key-file", status=401
+                )  # as the CA would answer
             is_new = await client.register(self._contact, spec["agree_terms"], spec["eab_kid"], eab_key or b"")
         except AcmeError as error:
             # An attempt that died before it stored the URL may have used up the binding.
@@ -121,8 +126,11 @@ class Account:
 
     async def _save(self, client: Client, sealed_key: str) -> None:
         state = self._state
-        await (state.commit(AcmeAccountSave(*state.attempt, bytes.fromhex(sealed_key), client.account_url))
-               if state.is_upgraded else state.save(account_url=client.account_url))
+        await (
+            state.commit(AcmeAccountSave(*state.attempt, bytes.fromhex(sealed_key), client.account_url))
+            if state.is_upgraded
+            else state.save(account_url=client.account_url)
+        )
 
 
 def _undoing(acme: AcmeState) -> str:

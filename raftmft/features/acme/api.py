@@ -25,17 +25,31 @@ from raftmft.node.api.previews import Previews
 from raftmft.node.config.impact import Impact
 from raftmft.node.runtime.errors import BadRequest, Rejected
 
-DISABLING = ("HTTPS and FTPS return to the cluster's certificate, which browsers and partners do not trust, on each "
-             "host without the setting https_certificate")
-OLD_BINDING = ("the cluster's upgrade is not finished, so the account keeps its previous binding; run raftmft https "
-               "acme renew --new-account")
-SAME_BINDING = ("the key ID is unchanged, so the account is kept; if the ID was changed with version 0.4.0, which "
-                "ignored that, run raftmft https acme renew --new-account")
+DISABLING = (
+    "HTTPS and FTPS return to the cluster's certificate, which browsers and partners do not trust, on each "
+    "host without the setting https_certificate"
+)
+OLD_BINDING = (
+    "the cluster's upgrade is not finished, so the account keeps its previous binding; run raftmft https "
+    "acme renew --new-account"
+)
+SAME_BINDING = (
+    "the key ID is unchanged, so the account is kept; if the ID was changed with version 0.4.0, which "
+    "ignored that, run raftmft https acme renew --new-account"
+)
 _SETTINGS = {**dict.fromkeys(model.Acme.fields(), str), "names": [str], "agree_terms": bool, "dns_wait_s": int}
-_ACME = {"state": str, "problem": str, "warnings": [str], "settings": (_SETTINGS, None), "account_url": str,
-         "certificate": ({"names": [str], "directory": str, "expires": str}, None), "next_order": (str, None),
-         "order": ({"member": str, "step": str}, None), "failures": int,
-         "renewal_window": ({"start": str, "end": str, "explanation_url": str}, None)}
+_ACME = {
+    "state": str,
+    "problem": str,
+    "warnings": [str],
+    "settings": (_SETTINGS, None),
+    "account_url": str,
+    "certificate": ({"names": [str], "directory": str, "expires": str}, None),
+    "next_order": (str, None),
+    "order": ({"member": str, "step": str}, None),
+    "failures": int,
+    "renewal_window": ({"start": str, "end": str, "explanation_url": str}, None),
+}
 _BODY = (*fields_of(model.Acme), Field("eab_key", "text", f"{model.EAB_KEY_HELP}; it is never shown"))
 _NEW_ACCOUNT = Field("new_account", "flag", "replace the account key, and register the new one")
 _KEEP_ACCOUNT = Field("keep_account", "flag", "withdraw a new_account that the CA has not accepted")
@@ -58,31 +72,59 @@ class AcmeApi(Previews):
         """Returns the operations."""
         path = f"{V1}/https/acme"
         return [
-            Operation("GET", path, "Show the settings of ACME, the certificate, and the state: off, ordering, waiting, "
-                      "failed or valid", self._show, _ACME),
-            Operation("PATCH", path, "Enable ACME or set the given fields, and begin an order if one is needed",
-                      self._enable, _ACME, body=_BODY),
+            Operation(
+                "GET",
+                path,
+                "Show the settings of ACME, the certificate, and the state: off, ordering, waiting, failed or valid",
+                self._show,
+                _ACME,
+            ),
+            Operation(
+                "PATCH",
+                path,
+                "Enable ACME or set the given fields, and begin an order if one is needed",
+                self._enable,
+                _ACME,
+                body=_BODY,
+            ),
             Operation("DELETE", path, "Disable ACME, and delete its certificate and keys", self._disable, {}),
-            Operation("POST", f"{path}/renew", "Begin to order a new certificate", self._renew, _ACME,
-                      body=(_NEW_ACCOUNT, _KEEP_ACCOUNT)),
-            self._route("https acme disable", ADMIN, self._preview)]
+            Operation(
+                "POST",
+                f"{path}/renew",
+                "Begin to order a new certificate",
+                self._renew,
+                _ACME,
+                body=(_NEW_ACCOUNT, _KEEP_ACCOUNT),
+            ),
+            self._route("https acme disable", ADMIN, self._preview),
+        ]
 
     async def _show(self, _: Call) -> Any:
         own = await self._service.members_with_own_certificate() if (await self._read()).spec else []
         acme, now_ms = self._service.state(), self._node.driver.cluster_time_ms()
         health, certificate = health_of(acme, self._machine.settings.is_paused, now_ms), acme.certificate
-        warning = own and (f"the setting https_certificate takes precedence on {named('member', own)}; to use the ACME "
-                           "certificate there, remove it and restart the node")
-        return {"state": health.state, "problem": health.problem,
-                "warnings": ([warning] if warning else []) + warnings_of(acme),
-                "settings": model.Acme.defaults() | acme.spec if acme.spec else None,
-                "account_url": acme.account_url if acme.has_account else "",
-                "renewal_window": acme.window and {"start": iso(acme.window.start_ms), "end": iso(acme.window.end_ms),
-                                                   "explanation_url": acme.window.explanation_url},
-                "certificate": certificate and {"names": certificate.names, "directory": certificate.directory,
-                                                "expires": iso(certificate.end_ms)},
-                "next_order": iso(max(acme.next_order_ms(now_ms), now_ms)) if acme.spec and not acme.job else None,
-                "order": await self._order(acme), "failures": acme.failure.number if acme.failure else 0}
+        warning = own and (
+            f"the setting https_certificate takes precedence on {named('member', own)}; to use the ACME "
+            "certificate there, remove it and restart the node"
+        )
+        return {
+            "state": health.state,
+            "problem": health.problem,
+            "warnings": ([warning] if warning else []) + warnings_of(acme),
+            "settings": model.Acme.defaults() | acme.spec if acme.spec else None,
+            "account_url": acme.account_url if acme.has_account else "",
+            "renewal_window": acme.window
+            and {
+                "start": iso(acme.window.start_ms),
+                "end": iso(acme.window.end_ms),
+                "explanation_url": acme.window.explanation_url,
+            },
+            "certificate": certificate
+            and {"names": certificate.names, "directory": certificate.directory, "expires": iso(certificate.end_ms)},
+            "next_order": iso(max(acme.next_order_ms(now_ms), now_ms)) if acme.spec and not acme.job else None,
+            "order": await self._order(acme),
+            "failures": acme.failure.number if acme.failure else 0,
+        }
 
     async def _order(self, acme: AcmeState) -> dict[str, str] | None:
         if (job := acme.job) is None:

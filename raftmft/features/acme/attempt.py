@@ -63,8 +63,10 @@ class OrderAttempt:
     async def perform(self) -> None:
         """Raises RaftmftError."""
         if not (self._spec["dns_program"] or self._node.settings.https_port or self._node.ports.urls()):
-            raise AcmeError("no member has an HTTPS port on which the CA could validate the names",
-                            "set https_port in raftmft.toml, or give --dns-program")
+            raise AcmeError(
+                "no member has an HTTPS port on which the CA could validate the names",
+                "set https_port in raftmft.toml, or give --dns-program",
+            )
         self._progress.step = "contacting the CA"
         account = Account(self._state, self._egress.send, await self._read_directory())
         client = await account.log_in()
@@ -79,8 +81,9 @@ class OrderAttempt:
         acme = self._state.read()
         if acme.needs_other_contact and self._state.now_ms() < acme.renew_ms:
             await account.send_contact(client)
-            return AcmeAccountSave(self._job, self._attempt, bytes.fromhex(acme.sealed_account_key), acme.account_url,
-                                   ends_job=True)
+            return AcmeAccountSave(
+                self._job, self._attempt, bytes.fromhex(acme.sealed_account_key), acme.account_url, ends_job=True
+            )
         await account.update_contact(client)
         url, order, key = await self._continue_order(client) or await self._begin_order(client)
         if order.status in ("pending", "invalid"):
@@ -93,15 +96,18 @@ class OrderAttempt:
             client.delay_poll(url, answer)
         order = await client.get(Order, url, wait_while={"pending", "ready", "processing"})  # a replica may lag
         if order.status != "valid" or not order.certificate:
-            raise (order.error or Problem()).error(f"the order is {clipped(order.status, 20)}", "see the CA's log",
-                                                   kind=REFUSED)
+            raise (order.error or Problem()).error(
+                f"the order is {clipped(order.status, 20)}", "see the CA's log", kind=REFUSED
+            )
         answer = await client.post(order.certificate, None, "to send the certificate")
-        chain, certificate = await trio.to_thread.run_sync(certificates.checked, answer.body, key, self._spec["names"],
-                                                           datetime.now(UTC))
+        chain, certificate = await trio.to_thread.run_sync(
+            certificates.checked, answer.body, key, self._spec["names"], datetime.now(UTC)
+        )
         await trio.sleep(max(0, certificate.begin_s - time.time()))  # the CA's clock may be a little ahead
         log.info("the CA has issued a certificate for %s", ", ".join(self._spec["names"]))
-        return AcmeIssued(self._job, self._attempt, chain, int(certificate.begin_s * 1000),
-                          int(certificate.end_s * 1000))
+        return AcmeIssued(
+            self._job, self._attempt, chain, int(certificate.begin_s * 1000), int(certificate.end_s * 1000)
+        )
 
     async def conclude(self, error: Exception | None) -> Command:
         """Moves the job or ends it. Only the end removes the DNS records, because the next attempt may need them."""
@@ -125,18 +131,23 @@ class OrderAttempt:
             return self._result
         log.warning("the order of a certificate has failed: %s", error)
         known = error if isinstance(error, AcmeError) else AcmeError(str(error), "see raftmft status")
-        return AcmeFailed(self._job, self._attempt, str(known), known.advice, known.kind,
-                          int(known.retry_after_s * 1000))
+        return AcmeFailed(
+            self._job, self._attempt, str(known), known.advice, known.kind, int(known.retry_after_s * 1000)
+        )
 
     async def _read_directory(self) -> Directory:
         spec, directory = self._spec, await read_directory(self._egress.send, self._spec["directory"])
         if directory.meta.termsOfService and not spec["agree_terms"]:
-            raise AcmeError(f"the CA requires that you agree to {clipped(directory.meta.termsOfService)}",
-                            "read these terms, and enable ACME again with --agree-terms")
+            raise AcmeError(
+                f"the CA requires that you agree to {clipped(directory.meta.termsOfService)}",
+                "read these terms, and enable ACME again with --agree-terms",
+            )
         offered = sorted(directory.meta.profiles or ())
         if "profile" in spec and spec["profile"] not in offered:
-            raise AcmeError(f"the CA does not offer the profile '{clipped(spec['profile'], 64)}'",
-                            f"give --profile {clipped(' or '.join([*offered, 'none']))}")
+            raise AcmeError(
+                f"the CA does not offer the profile '{clipped(spec['profile'], 64)}'",
+                f"give --profile {clipped(' or '.join([*offered, 'none']))}",
+            )
         return directory
 
     async def _continue_order(self, client: Client) -> tuple[str, Order, bytes] | None:
@@ -166,8 +177,13 @@ class OrderAttempt:
         fields: dict[str, Any] = {"identifiers": [{"type": "dns", "value": name} for name in spec["names"]]}
         if "profile" in spec:
             fields["profile"] = spec["profile"]
-        if (old and client.directory.renewalInfo and old.directory == spec["directory"]
-                and set(old.names) & set(spec["names"]) and (replaced := certificates.renewal_id(old.chain))):
+        if (
+            old
+            and client.directory.renewalInfo
+            and old.directory == spec["directory"]
+            and set(old.names) & set(spec["names"])
+            and (replaced := certificates.renewal_id(old.chain))
+        ):
             try:
                 return await client.post(client.directory.newOrder, fields | {"replaces": replaced}, "the order")
             except AcmeError as error:
@@ -180,7 +196,7 @@ class OrderAttempt:
     async def _validate(self, client: Client, order: Order) -> None:
         is_by_dns = bool(self._spec["dns_program"])
         pending: dict[str, tuple[str, Challenge]] = {}
-        for url in order.authorizations[:len(self._spec["names"])]:
+        for url in order.authorizations[: len(self._spec["names"])]:
             authorization = await client.get(Authorization, url)
             if authorization.status == "pending":
                 pending[url] = self._choose(authorization, "dns-01" if is_by_dns else "tls-alpn-01")
@@ -209,11 +225,16 @@ class OrderAttempt:
         for challenge in authorization.challenges:
             if challenge.type == kind:
                 return name, challenge
-        raise AcmeError(f"the CA does not offer the challenge {kind} for {name}",
-                        "give --dns-program" + " none" * (kind == "dns-01"))
+        raise AcmeError(
+            f"the CA does not offer the challenge {kind} for {name}",
+            "give --dns-program" + " none" * (kind == "dns-01"),
+        )
 
     def _require_valid(self, authorization: Authorization) -> None:
         if authorization.status != "valid":
             problem = authorization.error or Problem(detail=f"its authorization is {authorization.status}")
-            raise problem.error(f"the CA could not validate {clipped(authorization.identifier.value, 64)}",
-                                _DNS_ADVICE if self._spec["dns_program"] else _TLS_ADVICE, kind=REFUSED)
+            raise problem.error(
+                f"the CA could not validate {clipped(authorization.identifier.value, 64)}",
+                _DNS_ADVICE if self._spec["dns_program"] else _TLS_ADVICE,
+                kind=REFUSED,
+            )

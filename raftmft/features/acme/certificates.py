@@ -29,7 +29,8 @@ def signing_request(key: bytes, names: list[str]) -> bytes:
     assert isinstance(private, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey)
     subject = next((common_name(name) for name in names if len(name) <= MAX_COMMON_NAME_CHARS), x509.Name([]))
     request = x509.CertificateSigningRequestBuilder(subject).add_extension(
-        x509.SubjectAlternativeName(map(x509.DNSName, names)), critical=not subject)
+        x509.SubjectAlternativeName(map(x509.DNSName, names)), critical=not subject
+    )
     return request.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
 
@@ -37,8 +38,14 @@ def renewal_id(chain: str) -> str:
     """Returns the name by which RFC 9773 refers to a certificate, or "" if it does not identify its issuer's key."""
     leaf = x509.load_pem_x509_certificate(chain.encode())
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)  # as in DER
-    return next((f"{base64url(one.value.key_identifier)}.{base64url(serial)}" for one in leaf.extensions
-                 if isinstance(one.value, x509.AuthorityKeyIdentifier) and one.value.key_identifier), "")
+    return next(
+        (
+            f"{base64url(one.value.key_identifier)}.{base64url(serial)}"
+            for one in leaf.extensions
+            if isinstance(one.value, x509.AuthorityKeyIdentifier) and one.value.key_identifier
+        ),
+        "",
+    )
 
 
 def begin_ms(chain: str) -> int:

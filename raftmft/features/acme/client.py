@@ -46,8 +46,16 @@ Send = Callable[[str, str, Mapping[str, str], bytes], Awaitable[Answer]]
 class AcmeError(RaftmftError):
     """An order has failed. `kind` is that of AcmeFailed. `status` and `problem` are set if the CA has refused."""
 
-    def __init__(self, text: str, advice: str = "", *, kind: str = "", retry_after_s: float = 0, status: int = 0,
-                 problem: str = "") -> None:
+    def __init__(
+        self,
+        text: str,
+        advice: str = "",
+        *,
+        kind: str = "",
+        retry_after_s: float = 0,
+        status: int = 0,
+        problem: str = "",
+    ) -> None:
         super().__init__(text)
         self.advice, self.kind, self.retry_after_s = advice, kind, retry_after_s
         self.status, self.problem = status, problem
@@ -79,8 +87,12 @@ class Problem(BaseModel):
         """Returns it as an exception. `advice` applies unless its type has a better one."""
         name = self.type.rpartition(":")[2]
         details = "; ".join(filter(None, [self.detail, *(one.detail for one in self.subproblems or ())]))
-        return AcmeError(f"{what}: {clipped(details, 360) or 'no details'}" + f" ({clipped(name, 40)})" * bool(name),
-                         _ADVICE.get(name, advice), problem=name, **more)
+        return AcmeError(
+            f"{what}: {clipped(details, 360) or 'no details'}" + f" ({clipped(name, 40)})" * bool(name),
+            _ADVICE.get(name, advice),
+            problem=name,
+            **more,
+        )
 
 
 class _Meta(BaseModel):
@@ -196,8 +208,11 @@ class Client:
         """Registers the key, with a binding if there is an `eab_kid`. Returns False if the CA already knew the key."""
         url, fields = self.directory.newAccount, dict[str, Any](termsOfServiceAgreed=agrees, contact=contact)
         if eab_kid:
-            fields["externalAccountBinding"] = _signed({"alg": "HS256", "kid": eab_kid, "url": url},
-                                                       self._key.as_dict(private=False), OctKey.import_key(eab_key))
+            fields["externalAccountBinding"] = _signed(
+                {"alg": "HS256", "kid": eab_kid, "url": url},
+                self._key.as_dict(private=False),
+                OctKey.import_key(eab_key),
+            )
         return (await self._request_account(fields)).status == 201
 
     async def find_account(self) -> bool:
@@ -212,12 +227,17 @@ class Client:
 
     async def _request_account(self, fields: Mapping[str, Any]) -> Answer:
         self.account_url = ""
-        answer = await self.post(self.directory.newAccount, fields, "a new account",
-                                 "check --contact, --eab-kid and --eab-key-file (some CAs accept a binding only once)")
+        answer = await self.post(
+            self.directory.newAccount,
+            fields,
+            "a new account",
+            "check --contact, --eab-kid and --eab-key-file (some CAs accept a binding only once)",
+        )
         with suppress(ValidationError):
             if (status := Resource.model_validate_json(answer.body).status) in ("deactivated", "revoked"):
-                raise AcmeError(f"the account is {status}", "run raftmft https acme renew --new-account",
-                                status=401)  # as most CAs answer
+                raise AcmeError(
+                    f"the account is {status}", "run raftmft https acme renew --new-account", status=401
+                )  # as most CAs answer
         self.account_url = location_of(answer)
         return answer
 
@@ -243,13 +263,20 @@ class Client:
                 return resource
             if trio.current_time() > deadline:
                 raise (resource.error or Problem()).error(
-                    f"the CA's {name} is still {resource.status}", "wait for the next attempt, which continues it",
-                    retry_after_s=answer.retry_after_s if answer.retry_after_s <= MAX_POLL_DELAY_S else 0)
+                    f"the CA's {name} is still {resource.status}",
+                    "wait for the next attempt, which continues it",
+                    retry_after_s=answer.retry_after_s if answer.retry_after_s <= MAX_POLL_DELAY_S else 0,
+                )
             await trio.sleep(min(pause_s, SLOWEST_POLL_S))
             pause_s *= 2
 
-    async def post(self, url: str, fields: Mapping[str, Any] | None, what: str,
-                   advice: str = "see the CA's documentation of this error") -> Answer:
+    async def post(
+        self,
+        url: str,
+        fields: Mapping[str, Any] | None,
+        what: str,
+        advice: str = "see the CA's documentation of this error",
+    ) -> Answer:
         """Sends a signed request, which only reads if `fields` is None. `what` completes "the CA refused"."""
         return await _patiently(lambda: self._post(url, fields), what, advice)
 
@@ -257,8 +284,9 @@ class Client:
         signer = {"kid": self.account_url} if self.account_url else {"jwk": self._key.as_dict(private=False)}
         for _ in range(MAX_BAD_NONCES):
             if not self._nonce:
-                answer = await _patiently(lambda: self._send("HEAD", self.directory.newNonce, {}, b""), "a nonce",
-                                          CHECK_DIRECTORY)
+                answer = await _patiently(
+                    lambda: self._send("HEAD", self.directory.newNonce, {}, b""), "a nonce", CHECK_DIRECTORY
+                )
                 self._nonce = answer.headers.get("replay-nonce", "")
             body = _signed({"alg": "ES256", "nonce": self._nonce, "url": url, **signer}, fields, self._key)
             answer = await self._send("POST", url, {"content-type": "application/jose+json"}, json.dumps(body).encode())

@@ -29,8 +29,10 @@ def export_settings(export: Export) -> Fields:
 def omitted_secrets(export: Export) -> Iterator[str]:
     """Yields a line if ACME is on."""
     if spec := AcmeState.read(export.stored.settings).spec:
-        yield ("the ACME account and certificate: another cluster orders its own"
-               + f", for which it needs {SECRETS}/acme/eab_key" * bool(spec["eab_kid"]))
+        yield (
+            "the ACME account and certificate: another cluster orders its own"
+            + f", for which it needs {SECRETS}/acme/eab_key" * bool(spec["eab_kid"])
+        )
 
 
 def plan_all(plan: Plan) -> None:

@@ -47,16 +47,30 @@ class Egress:
         self.working.discard(needs.CA)
         try:
             with trio.fail_after(REQUEST_LIMIT_S):
-                answer = await http.request(self._machine, self._settings, method, url, headers, body,
-                                            ca=self._spec["ca"], most_bytes=MAX_ANSWER_BYTES)
+                answer = await http.request(
+                    self._machine,
+                    self._settings,
+                    method,
+                    url,
+                    headers,
+                    body,
+                    ca=self._spec["ca"],
+                    most_bytes=MAX_ANSWER_BYTES,
+                )
         except Failed as failure:
             raise LocalError(needs.CA, str(failure).replace(allowed_addresses.GIVE_CA, "give --ca-file")) from None
         except trio.TooSlowError:
-            raise LocalError(needs.CA, f"the CA did not answer within {REQUEST_LIMIT_S:.0f} s",
-                             f"check the firewall and the proxy of {self._settings.name}") from None
+            raise LocalError(
+                needs.CA,
+                f"the CA did not answer within {REQUEST_LIMIT_S:.0f} s",
+                f"check the firewall and the proxy of {self._settings.name}",
+            ) from None
         if answer.status in (403, 407) and "json" not in answer.headers.get("content-type", ""):
-            raise LocalError(needs.CA, f"a web filter or the CA's server answered {answer.status_text}",
-                             f"check --directory, and that {self._settings.name} may access it")
+            raise LocalError(
+                needs.CA,
+                f"a web filter or the CA's server answered {answer.status_text}",
+                f"check --directory, and that {self._settings.name} may access it",
+            )
         self.working.add(needs.CA)
         return answer
 
@@ -68,17 +82,20 @@ class Egress:
         try:
             with trio.fail_after(PROGRAM_LIMIT_S):
                 ran = await running.run_allowed(
-                    self._settings, [program, verb, f"_acme-challenge.{name}.", base64url(bytes.fromhex(digest))])
+                    self._settings, [program, verb, f"_acme-challenge.{name}.", base64url(bytes.fromhex(digest))]
+                )
         except Failed as failure:
             raise LocalError(service, str(failure)) from None
         except trio.TooSlowError:
-            raise LocalError(service, f"{program} did not end within {PROGRAM_LIMIT_S:.0f} s",
-                             f"check the program on {member}") from None
+            raise LocalError(
+                service, f"{program} did not end within {PROGRAM_LIMIT_S:.0f} s", f"check the program on {member}"
+            ) from None
         if ran.status:
             # Its output may contain the credentials for the DNS, and the error is audited and shown to viewers.
             log.warning("%s %s failed: %s", program, verb, ran.last_line or "no error message")
-            raise LocalError(service, f"{program} {verb} exited with status {ran.status}",
-                             f"see its message in the log of {member}")
+            raise LocalError(
+                service, f"{program} {verb} exited with status {ran.status}", f"see its message in the log of {member}"
+            )
         self.working.add(needs.DNS_PROGRAM)
 
     async def check(self, service: str, detail: str) -> None:

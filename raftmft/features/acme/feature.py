@@ -34,9 +34,16 @@ GAUGES = {
 class AcmeFeature(Feature):
     """node/listener/https_certificate.py serves the certificate that this feature stores."""
 
-    sections = {document.SECTION: Section(AcmeInFile, "the certificate for HTTPS and FTPS from an ACME server",
-                                          document.export_settings, needs_admin=True, is_named=False,
-                                          level=RELEASE_0_4)}
+    sections = {
+        document.SECTION: Section(
+            AcmeInFile,
+            "the certificate for HTTPS and FTPS from an ACME server",
+            document.export_settings,
+            needs_admin=True,
+            is_named=False,
+            level=RELEASE_0_4,
+        )
+    }
     panel = "acme"
     gauges = GAUGES
     plan = staticmethod(document.plan_all)
@@ -54,8 +61,20 @@ class AcmeFeature(Feature):
         if (acme := self._service.state()).spec:
             search.add(certificates_of("acme", "", acme.spec.get("ca", ""), "raftmft https acme enable"))
         if acme.certificate is not None:
-            search.add([Expiry("certificate", "acme", "", "certificate for HTTPS and FTPS", acme.certificate.end_ms,
-                               "It is renewed automatically; check that orders succeed.", SHOW, is_quiet=True)])
+            search.add(
+                [
+                    Expiry(
+                        "certificate",
+                        "acme",
+                        "",
+                        "certificate for HTTPS and FTPS",
+                        acme.certificate.end_ms,
+                        "It is renewed automatically; check that orders succeed.",
+                        SHOW,
+                        is_quiet=True,
+                    )
+                ]
+            )
 
     def operations(self) -> list[Operation]:
         return AcmeApi(self._node, self._service).operations()
@@ -71,13 +90,22 @@ class AcmeFeature(Feature):
             return []
         health = health_of(acme, self._machine.settings.is_paused, now_ms)
         text = health.problem or "; ".join(warnings_of(acme))
-        return [judged("ACME certificate", text or health.state, f"see {SHOW}", warning=bool(text),
-                       problem=_has_expired(acme, now_ms))]
+        return [
+            judged(
+                "ACME certificate",
+                text or health.state,
+                f"see {SHOW}",
+                warning=bool(text),
+                problem=_has_expired(acme, now_ms),
+            )
+        ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         acme = self._service.state()
-        return {"acme_failures": acme.failure.number if acme.failure else 0,
-                "acme_certificate_end_timestamp_seconds": acme.certificate.end_ms / 1000 if acme.certificate else 0}
+        return {
+            "acme_failures": acme.failure.number if acme.failure else 0,
+            "acme_certificate_end_timestamp_seconds": acme.certificate.end_ms / 1000 if acme.certificate else 0,
+        }
 
     @staticmethod
     def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
@@ -88,8 +116,9 @@ class AcmeFeature(Feature):
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
         if spec := AcmeState.read(machine.settings).spec:
-            impact.lines.append(f"Renews the certificate for {some_of(spec['names'])} at {spec['directory']} when it "
-                                "is due.")
+            impact.lines.append(
+                f"Renews the certificate for {some_of(spec['names'])} at {spec['directory']} when it is due."
+            )
 
 
 def _has_expired(acme: AcmeState, now_ms: int) -> bool:

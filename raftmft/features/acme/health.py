@@ -30,8 +30,11 @@ def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> Health:
         return Health(WAITING, IS_PAUSED)
     next_ms, limit = acme.next_order_ms(now_ms), acme.limit(now_ms)
     if is_idle:
-        return Health(WAITING, f"recent orders delay the replacement until {time_text(next_ms)}; to order now, run "
-                               "raftmft https acme renew")
+        return Health(
+            WAITING,
+            f"recent orders delay the replacement until {time_text(next_ms)}; to order now, run "
+            "raftmft https acme renew",
+        )
     parts = [part for part in (acme.failure.error, acme.failure.advice) if part] if acme.failure else []
     if acme.job or next_ms <= now_ms:
         return Health(ORDERING, "; ".join(parts) or _OVERDUE * _is_overdue(acme, now_ms))

@@ -34,8 +34,10 @@ def _names(texts: list[str]) -> list[str]:
         if not name.isascii():
             raise ValueError(f"write '{clipped(name, 64)}' in its ASCII form, which begins with xn--")
         if len(name) > MAX_NAME_CHARS or not _NAME.fullmatch(name):
-            raise ValueError(f"'{clipped(name, 64)}' is not a DNS name; give one like files.example.com, without a "
-                             "scheme or port, and no IP address")
+            raise ValueError(
+                f"'{clipped(name, 64)}' is not a DNS name; give one like files.example.com, without a "
+                "scheme or port, and no IP address"
+            )
     if len(names) > MAX_NAMES:
         raise ValueError(f"a certificate can have at most {MAX_NAMES} names")
     return names
@@ -79,22 +81,29 @@ class Acme(Resource):
     unknown: ClassVar[str] = "ACME has no field"
 
     names: Annotated[list[Text], values.from_texts(_names)] = Field(
-        [], description="the DNS names of the certificate; a wildcard needs dns_program")
+        [], description="the DNS names of the certificate; a wildcard needs dns_program"
+    )
     directory: Annotated[Line, AfterValidator(_directory)] = Field(
-        LETS_ENCRYPT, description="the URL of the CA's ACME directory; default: that of Let's Encrypt")
+        LETS_ENCRYPT, description="the URL of the CA's ACME directory; default: that of Let's Encrypt"
+    )
     ca: Annotated[str, Field(max_length=MAX_PEM_CHARS), values.from_text(_certificates)] = Field(
-        "", description="the only trusted CAs for the directory's server, in PEM format; default: the system's")
+        "", description="the only trusted CAs for the directory's server, in PEM format; default: the system's"
+    )
     contact: Annotated[Line, AfterValidator(_contact)] = Field(
-        "", description="the mail address at which the CA can reach you")
+        "", description="the mail address at which the CA can reach you"
+    )
     agree_terms: Flag = Field(False, description="whether you agree to the CA's terms of service")
     eab_kid: Line = Field("", description="external account binding: the key ID")
     key_type: Literal["rsa", "ecdsa"] = Field(
-        "rsa", description="the certificate's key: rsa (2048 bits, the default) or ecdsa (P-256)")
+        "rsa", description="the certificate's key: rsa (2048 bits, the default) or ecdsa (P-256)"
+    )
     profile: Line = Field("", description="a certificate profile that the CA offers, such as shortlived")
     dns_program: Annotated[Line, AfterValidator(_program)] = Field(
-        "", description="an allowed program that sets the records for DNS-01; default: TLS-ALPN-01 on the HTTPS port")
+        "", description="an allowed program that sets the records for DNS-01; default: TLS-ALPN-01 on the HTTPS port"
+    )
     dns_wait_s: Annotated[int, Field(ge=0, le=MAX_DNS_WAIT_S), values.READ_SECONDS] = Field(
-        60, description="how long the records take to reach all name servers; default: 60")
+        60, description="how long the records take to reach all name servers; default: 60"
+    )
 
 
 class AcmeInFile(Acme):

@@ -58,8 +58,11 @@ class RenewalPoller:
             self._schedule(await self._ask(certificate.digest))
             self._asked_for = subject
         if (one := self._uncommitted) and _is_news(one, acme, now_ms):
-            await self._node.epoch.execute(AcmeRenewalInfo(certificate.digest, one.begin_ms, one.start_ms, one.end_ms,
-                                                           one.explanation_url, one.error))
+            await self._node.epoch.execute(
+                AcmeRenewalInfo(
+                    certificate.digest, one.begin_ms, one.start_ms, one.end_ms, one.explanation_url, one.error
+                )
+            )
         self._uncommitted = None
 
     def _schedule(self, reading: Reading) -> None:

@@ -29,14 +29,22 @@ async def read(send: Send, certificate: Certificate) -> Reading:
     except LocalError as error:
         raise Failed(error.line, is_local=True) from None
     except AcmeError as error:
-        return Reading(error=error.line, is_temporary=error.status >= 500 or error.status == 429,
-                       retry_after_s=error.retry_after_s)
+        return Reading(
+            error=error.line, is_temporary=error.status >= 500 or error.status == 429, retry_after_s=error.retry_after_s
+        )
     except ValidationError:
         return Reading(error=_INVALID)
     if info.suggestedWindow.end <= info.suggestedWindow.start:
         return Reading(error=_INVALID)
-    start_ms, end_ms = (min(max(int(moment.timestamp() * 1000), 0), certificate.end_ms)
-                        for moment in (info.suggestedWindow.start, info.suggestedWindow.end))
+    start_ms, end_ms = (
+        min(max(int(moment.timestamp() * 1000), 0), certificate.end_ms)
+        for moment in (info.suggestedWindow.start, info.suggestedWindow.end)
+    )
     url = info.explanationURL or ""
-    return Reading(certificates.begin_ms(certificate.chain), start_ms, max(end_ms, start_ms + 1),
-                   url if _URL.fullmatch(url) else "", retry_after_s=answer.retry_after_s)
+    return Reading(
+        certificates.begin_ms(certificate.chain),
+        start_ms,
+        max(end_ms, start_ms + 1),
+        url if _URL.fullmatch(url) else "",
+        retry_after_s=answer.retry_after_s,
+    )

@@ -36,8 +36,17 @@ from raftmft.wire.worker.routing import handles
 CHECK_DUE_S = 5.0
 MAX_POLL_S = 300.0
 MAX_INTERRUPTIONS = 5
-_COMMANDS = (AcmeSet, AcmeRenew, AcmeAssign, AcmeIssued, AcmeFailed, AcmeAccountSave, AcmeKeepAccount, Arrange,
-             PlanStep)
+_COMMANDS = (
+    AcmeSet,
+    AcmeRenew,
+    AcmeAssign,
+    AcmeIssued,
+    AcmeFailed,
+    AcmeAccountSave,
+    AcmeKeepAccount,
+    Arrange,
+    PlanStep,
+)
 
 
 class AcmeService:
@@ -45,10 +54,20 @@ class AcmeService:
 
     def __init__(self, node: Node) -> None:
         self._node, self._settings = node, node.state.machine.settings
-        self.jobs = JobRunner(JobKind(
-            "acme", "order", _COMMANDS, self._assignments, Progress, self._begin,
-            lambda one: AcmeAssign(one.job, one.attempt + 1, self._choose_member()),
-            lambda one, error: AcmeFailed(one.job, one.attempt, error), MAX_INTERRUPTIONS), node)
+        self.jobs = JobRunner(
+            JobKind(
+                "acme",
+                "order",
+                _COMMANDS,
+                self._assignments,
+                Progress,
+                self._begin,
+                lambda one: AcmeAssign(one.job, one.attempt + 1, self._choose_member()),
+                lambda one, error: AcmeFailed(one.job, one.attempt, error),
+                MAX_INTERRUPTIONS,
+            ),
+            node,
+        )
         self._sources = MemberRequest(node.me, node.links, "acme.source", contained(self._source))
         self._readings = Delegated(node.failover, node, "acme.poll", self._read_renewal_info)
         self._poller = RenewalPoller(node, self._ask_for_renewal_info)
@@ -56,8 +75,11 @@ class AcmeService:
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [*self.jobs.tasks(), Task("acme-renewal", self.start_if_due, every(CHECK_DUE_S), leader_only=True),
-                Task("acme-renewal-info", self._poller.poll_if_due, every(CHECK_DUE_S), leader_only=True)]
+        return [
+            *self.jobs.tasks(),
+            Task("acme-renewal", self.start_if_due, every(CHECK_DUE_S), leader_only=True),
+            Task("acme-renewal-info", self._poller.poll_if_due, every(CHECK_DUE_S), leader_only=True),
+        ]
 
     def state(self) -> AcmeState:
         """Returns the state for reports, in which a certificate whose key was lost counts as missing."""

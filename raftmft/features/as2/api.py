@@ -29,20 +29,38 @@ from raftmft.node.runtime.errors import Rejected
 
 _FILES = {
     IDENTITY: (
-        Field("certificate", "text", "PEM text, or a PEM, DER, PKCS #7 or PKCS #12 file in base64; default: generate a "
-              "certificate", most=model.MAX_FILE_CHARS),
+        Field(
+            "certificate",
+            "text",
+            "PEM text, or a PEM, DER, PKCS #7 or PKCS #12 file in base64; default: generate a certificate",
+            most=model.MAX_FILE_CHARS,
+        ),
         Field("key", "text", "likewise the private key, if it is separate; never shown", most=model.MAX_FILE_CHARS),
         Field("passphrase", "text", "the passphrase of the private key; it is not stored"),
         Field("bits", "whole", f"the size of a generated key; default: {key_files.DEFAULT_BITS}", low=2048, high=4096),
-        Field("days", "whole", f"the validity of a generated certificate; default: {key_files.DEFAULT_DAYS}", low=1,
-              high=3660)),
+        Field(
+            "days",
+            "whole",
+            f"the validity of a generated certificate; default: {key_files.DEFAULT_DAYS}",
+            low=1,
+            high=3660,
+        ),
+    ),
     PARTNER: (
         Field("certificate", "text", "PEM text, or a PEM, DER or PKCS #7 file in base64", most=model.MAX_FILE_CHARS),
-        Field("usage", "text", "default: what the certificate declares", choices=(BOTH, SIGNING, ENCRYPTION)))}
+        Field("usage", "text", "default: what the certificate declares", choices=(BOTH, SIGNING, ENCRYPTION)),
+    ),
+}
 _LISTS = {
     IDENTITY: PagedList("identities", TABLES[IDENTITY], RELEASE_0_5, searched={"AS2 ID": "as2_id"}),
-    PARTNER: PagedList("partners", TABLES[PARTNER], RELEASE_0_5, searched={"AS2 ID": "as2_id"},
-                       of_user=lambda view, user: store_of(view).partners_of(user))}
+    PARTNER: PagedList(
+        "partners",
+        TABLES[PARTNER],
+        RELEASE_0_5,
+        searched={"AS2 ID": "as2_id"},
+        of_user=lambda view, user: store_of(view).partners_of(user),
+    ),
+}
 
 
 class ProfilesApi:
@@ -56,32 +74,72 @@ class ProfilesApi:
         """Returns the operations."""
         things, noun, files = self._paged.things, f"an AS2 {self._kind}", _FILES[self._kind]
         every, one = f"{V1}/as2/{things}", f"{V1}/as2/{things}/{{name}}"
-        shown = {"name": str, **{name: type(value) for name, value in self._model.defaults().items()},
-                 "certificates": [CERTIFICATE], "used_by": [str], "problems": [str], "refusals": [REFUSAL]}
+        shown = {
+            "name": str,
+            **{name: type(value) for name, value in self._model.defaults().items()},
+            "certificates": [CERTIFICATE],
+            "used_by": [str],
+            "problems": [str],
+            "refusals": [REFUSAL],
+        }
         saved = {**shown, "warnings": [str]}
-        unknown = Operation("GET", f"{V1}/as2/unknown-senders", "List the recent AS2 requests that matched no partner",
-                            self._list_unknown, {"refusals": [REFUSAL]}, OPERATOR)
+        unknown = Operation(
+            "GET",
+            f"{V1}/as2/unknown-senders",
+            "List the recent AS2 requests that matched no partner",
+            self._list_unknown,
+            {"refusals": [REFUSAL]},
+            OPERATOR,
+        )
         return [
             *([unknown] if self._kind == PARTNER else []),
-            Operation("GET", every, f"List the AS2 {things}", self._list, {things: [shown]}, OPERATOR,
-                      query=self._paged.fields),
-            Operation("POST", every, f"Add {noun}", self._add, saved,
-                      body=(Field("name", "text", "its name", required=True), *fields_of(self._model), *files)),
+            Operation(
+                "GET",
+                every,
+                f"List the AS2 {things}",
+                self._list,
+                {things: [shown]},
+                OPERATOR,
+                query=self._paged.fields,
+            ),
+            Operation(
+                "POST",
+                every,
+                f"Add {noun}",
+                self._add,
+                saved,
+                body=(Field("name", "text", "its name", required=True), *fields_of(self._model), *files),
+            ),
             Operation("GET", one, f"Show {noun}", self._show, shown, OPERATOR),
             Operation("PATCH", one, f"Change fields of {noun}", self._set, saved, body=fields_of(self._model)),
             Operation("DELETE", one, f"Remove {noun} that nothing uses", self._remove, {}),
-            Operation("POST", f"{one}/certificates", f"Add a certificate to {noun}", self._add_certificate, saved,
-                      body=files),
-            Operation("POST", f"{one}/certificates/{{fingerprint}}/activate", f"Activate a certificate of {noun}",
-                      self._activate, saved, body=(Field("at", "time", "the time of the switch; default: now"),)),
-            Operation("DELETE", f"{one}/certificates/{{fingerprint}}", f"Remove a certificate of {noun}",
-                      self._remove_certificate, saved),
+            Operation(
+                "POST", f"{one}/certificates", f"Add a certificate to {noun}", self._add_certificate, saved, body=files
+            ),
+            Operation(
+                "POST",
+                f"{one}/certificates/{{fingerprint}}/activate",
+                f"Activate a certificate of {noun}",
+                self._activate,
+                saved,
+                body=(Field("at", "time", "the time of the switch; default: now"),),
+            ),
+            Operation(
+                "DELETE",
+                f"{one}/certificates/{{fingerprint}}",
+                f"Remove a certificate of {noun}",
+                self._remove_certificate,
+                saved,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return await listing(self._paged.things, await self._paged.names(self._machine.path, call.query),
-                             lambda name: (one := self._profiles.get(self._kind, name)) and self._shown(one))
+        return await listing(
+            self._paged.things,
+            await self._paged.names(self._machine.path, call.query),
+            lambda name: (one := self._profiles.get(self._kind, name)) and self._shown(one),
+        )
 
     async def _list_unknown(self, _: Call) -> Any:
         await self._epoch.barrier()
@@ -159,7 +217,11 @@ class ProfilesApi:
         return [described_refusal(row, is_for_manager=False) for row in rows]
 
     def _shown(self, profile: Profile) -> dict[str, Any]:
-        return {"name": profile.name, **model.fields_in(profile), "certificates": described(profile, now_ms()),
-                "used_by": self._profiles.used_by(self._kind, profile.name),
-                "refusals": self._refusals(profile) if isinstance(profile, Partner) else [],
-                "problems": list(problems_of(profile, self._machine, self._vault.open))}
+        return {
+            "name": profile.name,
+            **model.fields_in(profile),
+            "certificates": described(profile, now_ms()),
+            "used_by": self._profiles.used_by(self._kind, profile.name),
+            "refusals": self._refusals(profile) if isinstance(profile, Partner) else [],
+            "problems": list(problems_of(profile, self._machine, self._vault.open)),
+        }

@@ -35,8 +35,10 @@ class Archive:
         self._messages, self._epoch, self._contents = state.machine.as2.messages, epoch, contents
         self._changed, self._expires_at_s = trio.Event(), -math.inf
         self.task = Task("as2-evidence", self._run, self._wait, leader_only=True)
-        state.subscribe(lambda *_: self._changed.set(),
-                        [kind for kind in COMMANDS.values() if kind.__module__ == As2Pack.__module__])
+        state.subscribe(
+            lambda *_: self._changed.set(),
+            [kind for kind in COMMANDS.values() if kind.__module__ == As2Pack.__module__],
+        )
         state.subscribe(self._expire_soon, (ClusterResume, ConfigSet))
         state.on_installed(self._expire_soon)
 
@@ -67,10 +69,13 @@ class Archive:
                 self._expire_soon()
         if proofs := self._messages.proofs.next_pack():
             with trio.move_on_after(STORE_LIMIT_S):
-                await self._contents.store(_pack(proofs), lambda content, _, placement: self._epoch.value(
-                    As2Pack(proofs[-1][0], content, placement)))
+                await self._contents.store(
+                    _pack(proofs),
+                    lambda content, _, placement: self._epoch.value(As2Pack(proofs[-1][0], content, placement)),
+                )
 
 
 async def _pack(proofs: list[tuple[int, Proof]]) -> AsyncIterator[bytes]:
     yield await trio.to_thread.run_sync(
-        lambda: zlib.compress(msgpack.packb([(number, *astuple(proof)) for number, proof in proofs])))
+        lambda: zlib.compress(msgpack.packb([(number, *astuple(proof)) for number, proof in proofs]))
+    )

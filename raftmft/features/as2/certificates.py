@@ -63,8 +63,10 @@ def activated(profile: Profile, chosen: Certificate, at_ms: int, now_ms: int) ->
     """Switches to a certificate at a time, and cancels any other scheduled switch."""
     active = active_of(profile.certificates, now_ms)
     if chosen is not active and not chosen.begin_ms <= max(at_ms, now_ms) < chosen.end_ms:
-        raise ValueError(f"the certificate is not valid before {iso(chosen.begin_ms)} or after {iso(chosen.end_ms)}; "
-                         "choose another time or certificate")
+        raise ValueError(
+            f"the certificate is not valid before {iso(chosen.begin_ms)} or after {iso(chosen.end_ms)}; "
+            "choose another time or certificate"
+        )
     times = {active: 0, chosen: at_ms} if at_ms > now_ms and chosen is not active else {chosen: 0}
     return replace(profile, certificates=tuple(replace(one, active_ms=times.get(one)) for one in profile.certificates))
 
@@ -82,8 +84,10 @@ def find(profile: Profile, fingerprint: str) -> Certificate:
     digits = re.sub(r"^sha-?256( fingerprint)?|[\s:=]", "", fingerprint.strip().lower())
     found = [one for one in profile.certificates if one.fingerprint.startswith(digits)]
     if len(found) != 1 or len(digits) < MIN_PREFIX:
-        raise ValueError(f"{profile.name} has no certificate '{clipped(fingerprint, 80)}'; give at least {MIN_PREFIX} "
-                         f"digits of a fingerprint from raftmft as2 {profile.kind} show")
+        raise ValueError(
+            f"{profile.name} has no certificate '{clipped(fingerprint, 80)}'; give at least {MIN_PREFIX} "
+            f"digits of a fingerprint from raftmft as2 {profile.kind} show"
+        )
     return found[0]
 
 
@@ -96,14 +100,18 @@ def check(profile: Profile) -> None:
         if len(one.der) > MAX_CERTIFICATE_BYTES:
             raise ValueError(f"the certificate {facts.subject} exceeds {MAX_CERTIFICATE_BYTES} bytes; use another")
         if one.usage == SIGNING and one.active_ms is not None:
-            raise ValueError(f"the certificate {facts.subject} only verifies signatures, which needs no activation; to "
-                             "encrypt to it, add it again with the usage both")
+            raise ValueError(
+                f"the certificate {facts.subject} only verifies signatures, which needs no activation; to "
+                "encrypt to it, add it again with the usage both"
+            )
         if facts.algorithm != "RSA" and one.usage != SIGNING:
             raise ValueError(f"the certificate {facts.subject} has no RSA key, so its usage must be signing")
         is_weak = facts.algorithm == "RSA" and facts.bits < MIN_RSA_BITS
         if is_weak and not (isinstance(profile, Partner) and profile.legacy_algorithms):
-            raise ValueError(f"the certificate {facts.subject} has a key of only {facts.bits} bits; ask for a stronger "
-                             "one, or allow legacy algorithms for this partner")
+            raise ValueError(
+                f"the certificate {facts.subject} has a key of only {facts.bits} bits; ask for a stronger "
+                "one, or allow legacy algorithms for this partner"
+            )
 
 
 def _settled(profile: Profile, now_ms: int) -> list[Certificate]:

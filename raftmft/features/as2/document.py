@@ -33,8 +33,9 @@ from raftmft.text.display import clipped
 def plan_all(plan: Plan) -> None:
     """Needs the users in `plan.names`."""
     if plan.prunes("users"):
-        for name, user in plan.stored.view.rows("SELECT p.name, users.name FROM as2_partners p JOIN users USING (uid)",
-                                                level=RELEASE_0_5):
+        for name, user in plan.stored.view.rows(
+            "SELECT p.name, users.name FROM as2_partners p JOIN users USING (uid)", level=RELEASE_0_5
+        ):
             if not plan.exists(USER, user) and not plan.prunes(TABLES[PARTNER]):
                 plan.warn(f"AS2 partner {name} loses its user {user}, so its messages will be refused")
     if plan.document.keys().isdisjoint(TABLES.values()):
@@ -141,8 +142,11 @@ def _text(field: str, value: object) -> str:
 def export_profiles(kind: str, export: Export) -> Fields:
     """Returns the section of a kind."""
     store, defaults = store_of(export.stored.view), model.MODELS[kind].defaults()
-    return {name: without_defaults(model.fields_in(profile), defaults) | {"certificates": list(_exported(profile))}
-            for name in store.names(kind) if (profile := store.get(kind, name))}
+    return {
+        name: without_defaults(model.fields_in(profile), defaults) | {"certificates": list(_exported(profile))}
+        for name in store.names(kind)
+        if (profile := store.get(kind, name))
+    }
 
 
 def _exported(profile: Profile) -> Iterator[Fields]:
@@ -156,5 +160,7 @@ def _exported(profile: Profile) -> Iterator[Fields]:
 def omitted_secrets(export: Export) -> Iterator[str]:
     """Implements `Feature.omitted_secrets`."""
     if any(store_of(export.stored.view).names(IDENTITY)):
-        yield (f"private keys of AS2 identities: for another cluster, provide imported keys in {SECRETS}/as2/; only a "
-               "backup contains generated ones")
+        yield (
+            f"private keys of AS2 identities: for another cluster, provide imported keys in {SECRETS}/as2/; only a "
+            "backup contains generated ones"
+        )

@@ -59,8 +59,13 @@ class _Output(io.RawIOBase):
         return b"".join(pieces)
 
 
-async def evidence_zip(message: Message, signed: Proof | None, mdn: Proof | None,
-                       body: AsyncGenerator[bytes, None] | None, why_missing: str) -> AsyncIterator[bytes]:
+async def evidence_zip(
+    message: Message,
+    signed: Proof | None,
+    mdn: Proof | None,
+    body: AsyncGenerator[bytes, None] | None,
+    why_missing: str,
+) -> AsyncIterator[bytes]:
     """Yields the archive. `why_missing` completes "The content is" if there is no `body`."""
     signed, output = signed or Proof(), _Output()
     convert = CanonicalLines().convert if signed.is_canonical else bytes
@@ -104,8 +109,14 @@ def _conversion(signed: Proof) -> str:
 
 def _readme(message: Message, signed: Proof, files: set[str], why_missing: str) -> Iterator[str]:
     ids = (message.their_id, message.our_id) if message.direction == IN else (message.our_id, message.their_id)
-    facts = {"AS2-From": ids[0], "AS2-To": ids[1], "Message-ID": f"<{message.message_id}>", "File": message.name,
-             "Time": iso(message.time_ms), "State": message.state + (message.detail and f": {message.detail}")}
+    facts = {
+        "AS2-From": ids[0],
+        "AS2-To": ids[1],
+        "Message-ID": f"<{message.message_id}>",
+        "File": message.name,
+        "Time": iso(message.time_ms),
+        "State": message.state + (message.detail and f": {message.detail}"),
+    }
     digest, _, algorithm = message.mic.partition(",")
     yield f"Evidence of AS2 message {message.id}"
     yield "\n".join(f"{label}: {one_line(value)}" for label, value in facts.items())

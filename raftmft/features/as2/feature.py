@@ -32,10 +32,19 @@ COUNTERS = {"as2_refused": "AS2 messages and MDNs that this node has refused bef
 class As2Feature(Feature):
     """Identities, partners and their messages. The action `push` sends to a partner through a connection."""
 
-    sections = {TABLES[kind]: Section(fields, f"AS2 {things}, by name", partial(document.export_profiles, kind),
-                                      needs_admin=True, level=RELEASE_0_5)
-                for kind, things, fields in ((IDENTITY, "identities", model.IdentityInFile),
-                                             (PARTNER, "partners", model.PartnerInFile))}
+    sections = {
+        TABLES[kind]: Section(
+            fields,
+            f"AS2 {things}, by name",
+            partial(document.export_profiles, kind),
+            needs_admin=True,
+            level=RELEASE_0_5,
+        )
+        for kind, things, fields in (
+            (IDENTITY, "identities", model.IdentityInFile),
+            (PARTNER, "partners", model.PartnerInFile),
+        )
+    }
     exported_tables = tuple(TABLES.values())
     checks: ItemChecks[list[str]]
     plan = staticmethod(document.plan_all)
@@ -73,8 +82,11 @@ class As2Feature(Feature):
 
     def operations(self) -> list[Operation]:
         return [
-            *(one for kind in TABLES
-              for one in ProfilesApi(kind, self._machine, self._node.epoch, self._node.vault).operations()),
+            *(
+                one
+                for kind in TABLES
+                for one in ProfilesApi(kind, self._machine, self._node.epoch, self._node.vault).operations()
+            ),
             *ProfilePreviews(self._node.state, self._node.epoch).operations(),
             *MessagesApi(self._node, self.archive).operations(),
         ]

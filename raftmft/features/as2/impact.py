@@ -20,8 +20,11 @@ class ProfilePreviews(Previews):
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [self._route(f"as2 {kind} {words}", ADMIN, partial(self._removal, kind), name_field(kind), *more)
-                for kind in TABLES for words, more in (("remove", []), ("certificate remove", [FINGERPRINT]))]
+        return [
+            self._route(f"as2 {kind} {words}", ADMIN, partial(self._removal, kind), name_field(kind), *more)
+            for kind in TABLES
+            for words, more in (("remove", []), ("certificate remove", [FINGERPRINT]))
+        ]
 
     async def _removal(self, kind: str, call: Call) -> Impact:
         profiles = self._machine.as2.profiles
@@ -49,8 +52,10 @@ def of_certificate_removal(afterwards: Profile, removed: Certificate) -> list[st
     """Says what removing a certificate does."""
     subject = f"the certificate {removed.fingerprint[:16]}"
     if afterwards.kind == IDENTITY:
-        return [f"Deletes the private key of {subject}, which no export contains. Messages that partners still "
-                "encrypt to it will be refused."]
+        return [
+            f"Deletes the private key of {subject}, which no export contains. Messages that partners still "
+            "encrypt to it will be refused."
+        ]
     lines = [] if removed.usage == ENCRYPTION else [f"Messages and receipts signed with {subject} will be refused."]
     if active_of(afterwards.certificates, now_ms()) is None:
         lines.append("Messages to this partner cannot be encrypted until another certificate is active.")

@@ -38,16 +38,26 @@ async def accept(machine: Machine, epoch: Epoch, name: str, raw: RawMdn) -> str:
     if message is None:
         return f"the MDN is for {clipped(mdn.original_message_id, 200)}, which is no message to this partner"
     certificates = partner.verifiers(now_ms())
-    verdict = await trio.to_thread.run_sync(judged, mdn, message.message_id, message.mic, _terms_of(message, machine),
-                                            certificates, partner.legacy_algorithms)
+    verdict = await trio.to_thread.run_sync(
+        judged,
+        mdn,
+        message.message_id,
+        message.mic,
+        _terms_of(message, machine),
+        certificates,
+        partner.legacy_algorithms,
+    )
     if not verdict.is_trusted:
         if (event := machine.waits.find(message.event, message.id)) is not None and not event.error:
             await epoch.execute(As2MdnIgnored(event.id, message.id, verdict.detail))
         return verdict.detail
     is_settled = message.state == CONFIRMED or (message.state == SENT and verdict.state != CONFIRMED)
     if not is_settled and (verdict.state, verdict.detail) != (message.state, message.detail):
-        await epoch.value(As2Verdict(message.id, message.mic, verdict.state, verdict.detail,
-                                     Proof(raw.to_bytes(), verdict.certificate)))
+        await epoch.value(
+            As2Verdict(
+                message.id, message.mic, verdict.state, verdict.detail, Proof(raw.to_bytes(), verdict.certificate)
+            )
+        )
     return ""
 
 

@@ -29,7 +29,9 @@ _BLOCK = re.compile(r"-----BEGIN[^-]{1,40}-----([^-]*)-----END")
 _KEY = re.compile(r"(?s)-----BEGIN ([A-Z ]{0,20}PRIVATE KEY)-----.*?-----END \1-----")
 _UNREADABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion)
 _LOADERS: tuple[Callable[[bytes], list[x509.Certificate]], ...] = (
-    lambda der: [x509.load_der_x509_certificate(der)], pkcs7.load_der_pkcs7_certificates)
+    lambda der: [x509.load_der_x509_certificate(der)],
+    pkcs7.load_der_pkcs7_certificates,
+)
 
 
 def leaf_certificates(file: str, *, is_ours: bool = False) -> list[tuple[bytes, str]]:
@@ -64,13 +66,25 @@ def generated(as2_id: str, bits: int, days: int) -> tuple[bytes, rsa.RSAPrivateK
     """Returns a new self-signed certificate and its key. It is backdated for partners whose clocks are behind."""
     key, now = rsa.generate_private_key(65537, bits), datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, as2_id[:64])])
-    usage = x509.KeyUsage(digital_signature=True, content_commitment=True, key_encipherment=True,
-                          data_encipherment=True, key_agreement=False, key_cert_sign=False, crl_sign=False,
-                          encipher_only=False, decipher_only=False)
-    builder = (x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
-               .not_valid_before(now - timedelta(days=1)).not_valid_after(now + timedelta(days=days))
-               .add_extension(usage, critical=True).add_extension(x509.BasicConstraints(False, None), critical=False)
-               .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False))
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=True,
+        key_encipherment=True,
+        data_encipherment=True,
+        key_agreement=False,
+        key_cert_sign=False,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    builder = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now - timedelta(days=1))
+        .not_valid_after(now + timedelta(days=days))
+        .add_extension(usage, critical=True)
+        .add_extension(x509.BasicConstraints(False, None), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    )
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.DER), key
 
 
@@ -115,8 +129,11 @@ def _private_key(file: str, passphrase: str) -> tuple[object, list[x509.Certific
     pem = _KEY.search(_text(file))
     for password in dict.fromkeys((passphrase.encode() or None, None)):
         with suppress(*_UNREADABLE):
-            return (serialization.load_pem_private_key(pem[0].encode(), password) if pem else
-                    serialization.load_der_private_key(_decoded(file), password)), []
+            return (
+                serialization.load_pem_private_key(pem[0].encode(), password)
+                if pem
+                else serialization.load_der_private_key(_decoded(file), password)
+            ), []
         with suppress(*_UNREADABLE):
             key, certificate, others = pkcs12.load_key_and_certificates(_decoded(file), password)
             return key, [certificate, *others] if certificate else others

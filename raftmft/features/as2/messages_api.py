@@ -17,10 +17,28 @@ from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.runtime.errors import Rejected
 
 PAGE, MAX_PAGE = 100, 1000
-MESSAGE = {"id": int, "time": str, "direction": str, "partner": str, "our_id": str, "their_id": str, "message_id": str,
-           "name": str, "size": int, "digest": str, "mic": str, "protection": str, "state": str, "detail": str,
-           "state_time": str, "repeats": int, "has_mdn": bool, "content": str, "event": (int, None),
-           "transfer": (str, None)}
+MESSAGE = {
+    "id": int,
+    "time": str,
+    "direction": str,
+    "partner": str,
+    "our_id": str,
+    "their_id": str,
+    "message_id": str,
+    "name": str,
+    "size": int,
+    "digest": str,
+    "mic": str,
+    "protection": str,
+    "state": str,
+    "detail": str,
+    "state_time": str,
+    "repeats": int,
+    "has_mdn": bool,
+    "content": str,
+    "event": (int, None),
+    "transfer": (str, None),
+}
 _ID = Field("id", "whole", "the message's id", high=1 << 53)
 _FILTERS = (
     Field("partner", "text", "only messages from or to this partner"),
@@ -28,8 +46,9 @@ _FILTERS = (
     Field("direction", "text", "only received or only sent messages", choices=(IN, OUT)),
     Field("state", "text", "only messages in this state", choices=STATES),
     Field("name", "text", "only files whose name matches this glob; the case of A to Z is ignored"),
-    Field("before", "whole", "the value of `next` in the previous response, which may follow a short page",
-          high=1 << 53),
+    Field(
+        "before", "whole", "the value of `next` in the previous response, which may follow a short page", high=1 << 53
+    ),
     limit_field("messages", PAGE, MAX_PAGE),
 )
 
@@ -44,12 +63,25 @@ class MessagesApi:
         """Returns the operations."""
         top = f"{V1}/as2/messages"
         return [
-            Operation("GET", top, "List AS2 messages, newest first", self._list,
-                      {"messages": [MESSAGE], "next": (int, None)}, query=_FILTERS),
+            Operation(
+                "GET",
+                top,
+                "List AS2 messages, newest first",
+                self._list,
+                {"messages": [MESSAGE], "next": (int, None)},
+                query=_FILTERS,
+            ),
             Operation("GET", f"{top}/{{id}}", "Show an AS2 message", self._show, MESSAGE, where=(_ID,)),
-            Operation("GET", f"{top}/{{id}}/export", "Download the evidence of an AS2 message as a ZIP archive",
-                      self._export, role=ADMIN, where=(_ID,), media_type="application/zip",
-                      query=(Field("no_content", "flag", "omit the file's content"),)),
+            Operation(
+                "GET",
+                f"{top}/{{id}}/export",
+                "Download the evidence of an AS2 message as a ZIP archive",
+                self._export,
+                role=ADMIN,
+                where=(_ID,),
+                media_type="application/zip",
+                query=(Field("no_content", "flag", "omit the file's content"),),
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -71,21 +103,37 @@ class MessagesApi:
         if body is not None:  # an error cannot be reported once the response has begun
             await contents.require(body.content, f"AS2 message {message.id}")
         await self._node.epoch.value(As2Export(message.id, body is not None, call.actor))
-        pieces = evidence_zip(message, signed, mdn, contents.read(body.content) if body else None,
-                              "omitted on request" if state == KEPT else CONTENT_STATES[state])
-        return StreamingResponse(pieces, media_type="application/zip", headers={
-            "content-disposition": f'attachment; filename="as2-message-{message.id}.zip"'})
+        pieces = evidence_zip(
+            message,
+            signed,
+            mdn,
+            contents.read(body.content) if body else None,
+            "omitted on request" if state == KEPT else CONTENT_STATES[state],
+        )
+        return StreamingResponse(
+            pieces,
+            media_type="application/zip",
+            headers={"content-disposition": f'attachment; filename="as2-message-{message.id}.zip"'},
+        )
 
     async def _find(self, call: Call) -> Message:
         await self._node.epoch.barrier()
         if (message := self._messages.get(call.path["id"])) is None:
-            raise Rejected(Code.NOT_FOUND, f"there is no AS2 message {call.path['id']}, or it has expired; see raftmft "
-                                           "as2 message list")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"there is no AS2 message {call.path['id']}, or it has expired; see raftmft as2 message list",
+            )
         return message
 
     def _row(self, message: Message) -> dict[str, Any]:
         body = self._messages.body_of(message)
-        shown = {"time": iso(message.time_ms), "state_time": iso(message.state_ms), "size": message.size_bytes,
-                 "has_mdn": bool(message.mdn), "content": (body.withheld or KEPT) if body else NOT_KEPT,
-                 "event": message.event or None, "transfer": str(message.id) if message.direction == IN else None}
+        shown = {
+            "time": iso(message.time_ms),
+            "state_time": iso(message.state_ms),
+            "size": message.size_bytes,
+            "has_mdn": bool(message.mdn),
+            "content": (body.withheld or KEPT) if body else NOT_KEPT,
+            "event": message.event or None,
+            "transfer": str(message.id) if message.direction == IN else None,
+        }
         return {key: shown[key] if key in shown else getattr(message, key) for key in MESSAGE}

@@ -65,15 +65,20 @@ class PartnerFields(Resource):
     identity: _Name = Field("", description="our identity for this partner; default: the only one")
     user: _Name = Field("", description="the user whose uploads its messages become; without one, they are refused")
     directory: Annotated[Text, from_text(_directory)] = Field(
-        "/", description="the directory for received files, as the user sees it")
+        "/", description="the directory for received files, as the user sees it"
+    )
     if_exists: Literal["rename", "replace", "refuse"] = Field(
-        "rename", description="what happens to a received file whose name is taken")
+        "rename", description="what happens to a received file whose name is taken"
+    )
     max_size: Annotated[int, Field(ge=1, le=MAX_WHOLE), from_text(spelling.bytes_in), Form("size")] = Field(
-        DEFAULT_MAX_SIZE, description="the maximum size of a received message")
+        DEFAULT_MAX_SIZE, description="the maximum size of a received message"
+    )
     mdn_url: Annotated[Text, from_text(spelling.or_no_limit(lambda text: check_url(text).geturl(), ""))] = Field(
-        "", description="the only URL to which asynchronous receipts (MDNs) are sent")
+        "", description="the only URL to which asynchronous receipts (MDNs) are sent"
+    )
     mdn_ca: Annotated[str, Field(max_length=MAX_CA_CHARS), from_text(spelling.or_no_limit(_ca, ""))] = Field(
-        "", description="the only trusted CAs for that URL, in PEM format")
+        "", description="the only trusted CAs for that URL, in PEM format"
+    )
     allow_unsigned: Flag = Field(False, description="accept unsigned messages, which anyone can forge")
     allow_unencrypted: Flag = Field(False, description="accept messages that only TLS encrypts")
     allow_expired: Flag = Field(False, description="keep using the partner's certificates after their expiry")
@@ -130,8 +135,11 @@ def changed(profile: Profile, fields: Fields, identities: list[str]) -> Profile:
     values: dict[str, Any] = {"as2_id" if name == "id" else name: value for name, value in fields.items()}
     if isinstance(profile, Partner) and not values.get("identity"):
         if not profile.identity and len(identities) != 1:
-            raise ValueError("there are several AS2 identities; name the one for this partner" if identities else
-                             "there is no AS2 identity yet; add one with raftmft as2 identity add")
+            raise ValueError(
+                "there are several AS2 identities; name the one for this partner"
+                if identities
+                else "there is no AS2 identity yet; add one with raftmft as2 identity add"
+            )
         values["identity"] = profile.identity or identities[0]
     if not (profile := replace(profile, **values)).as2_id:
         raise ValueError("id is missing; give the AS2 ID")

@@ -59,8 +59,10 @@ def _of_receiving(partner: Partner, machine: Machine) -> Iterator[str]:
     if not machine.profiles.allows_protocol(partner.user, AS2):
         yield f"the user {partner.user} may not use AS2; add as2 to its protocols with raftmft user set --protocols"
     if machine.as2.profiles.has_lost_folder(partner, machine.profiles.of(partner.user).view):
-        yield (f"{partner.directory} is no longer in a shared folder of {partner.user}, so its messages are refused; "
-               "grant the folder again, or set another --directory")
+        yield (
+            f"{partner.directory} is no longer in a shared folder of {partner.user}, so its messages are refused; "
+            "grant the folder again, or set another --directory"
+        )
     if not partner.allow_unsigned and all(one.usage == ENCRYPTION for one in partner.certificates):
         yield "no certificate verifies its signatures; add one with raftmft as2 partner certificate add"
 
@@ -73,8 +75,10 @@ def warnings_of(before: Profile, profile: Profile) -> Iterator[str]:
         if isinstance(before, Partner) and before.identity not in ("", profile.identity):
             yield f"the partner must now use the ID and certificate of {profile.identity}; send it the new sheet"
         if profile.allow_unsigned and profile.user:
-            yield (f"anyone who knows the AS2 IDs can upload files as {profile.user}; restrict the networks from which "
-                   "that user may log in")
+            yield (
+                f"anyone who knows the AS2 IDs can upload files as {profile.user}; restrict the networks from which "
+                "that user may log in"
+            )
         if active_of(profile.certificates, now_ms()) is None:
             yield "messages to this partner cannot be encrypted until it has an active certificate for encryption"
 
@@ -86,26 +90,38 @@ def partner_checks(state: ReplicatedState, unseal: Unseal) -> ItemChecks[list[st
     def check(name: str) -> list[str]:
         return list(problems_of(partner, state.machine, unseal)) if (partner := profiles.partner(name)) else []
 
-    return ItemChecks("AS2 partners", "as2 partner", state, (As2ProfileSet, ConfigSet),
-                      lambda: profiles.names(PARTNER), lambda: check)
+    return ItemChecks(
+        "AS2 partners", "as2 partner", state, (As2ProfileSet, ConfigSet), lambda: profiles.names(PARTNER), lambda: check
+    )
 
 
 def entries(problems: Mapping[str, list[str]]) -> Iterator[Entry]:
     """Yields the entry of the status for these problems, by partner."""
     if problems:
         name, lines = next(iter(problems.items()))
-        yield Entry("as2-partners", len(problems), f"Check the {named('AS2 partner', problems)}: {lines[0]}",
-                    command_for("as2 partner show", name), only(problems))
+        yield Entry(
+            "as2-partners",
+            len(problems),
+            f"Check the {named('AS2 partner', problems)}: {lines[0]}",
+            command_for("as2 partner show", name),
+            only(problems),
+        )
 
 
 def space_entries(status: Mapping[str, Any]) -> Iterator[Entry]:
     """Yields an entry if evidence may take over 1% of a disk that is short of space."""
     size_bytes = status["as2_evidence_bytes"]
-    if any(member["disk"] in ("filling", "full", "stuck") and 100 * size_bytes > member["disk_size_bytes"]
-           for member in status["members"]):
-        yield Entry("as2-evidence", 1, f"Disk space is short, and AS2 evidence takes up to {size_text(size_bytes)}. "
-                    "Deleting files does not free it; shorten the option as2.keep_content_s.",
-                    "raftmft config get as2.keep_content_s")
+    if any(
+        member["disk"] in ("filling", "full", "stuck") and 100 * size_bytes > member["disk_size_bytes"]
+        for member in status["members"]
+    ):
+        yield Entry(
+            "as2-evidence",
+            1,
+            f"Disk space is short, and AS2 evidence takes up to {size_text(size_bytes)}. "
+            "Deleting files does not free it; shorten the option as2.keep_content_s.",
+            "raftmft config get as2.keep_content_s",
+        )
 
 
 def expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
@@ -115,13 +131,24 @@ def expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
         for one in (one for one in profile.certificates if one.end_ms <= until_ms):
             successor = active_of(profile.certificates, one.end_ms) or one
             is_replaced = successor.end_ms > one.end_ms and successor.usage in (one.usage, BOTH)
-            fix = (f"The certificate {successor.fingerprint[:16]} replaces it; check that both sides are ready."
-                   if is_replaced else "Add a new certificate, and activate it.")
+            fix = (
+                f"The certificate {successor.fingerprint[:16]} replaces it; check that both sides are ready."
+                if is_replaced
+                else "Add a new certificate, and activate it."
+            )
             words = f"as2 {profile.kind} {'show' if is_replaced else 'certificate add'}"
             is_allowed = isinstance(profile, Partner) and profile.allow_expired
-            yield Expiry("certificate", f"AS2 {profile.kind}", profile.name, f"certificate {facts_of(one.der).subject}",
-                         one.end_ms, fix, command_for(words, profile.name), one.begin_ms,
-                         is_quiet=is_allowed or (is_replaced and successor.active_ms is not None))
+            yield Expiry(
+                "certificate",
+                f"AS2 {profile.kind}",
+                profile.name,
+                f"certificate {facts_of(one.der).subject}",
+                one.end_ms,
+                fix,
+                command_for(words, profile.name),
+                one.begin_ms,
+                is_quiet=is_allowed or (is_replaced and successor.active_ms is not None),
+            )
 
 
 def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:

@@ -69,8 +69,13 @@ class Receiving:
                 self._record_unknown(request)
             return Sender(is_enabled=True)
         agreement = agreement_of(self._profiles, partner, self._node.vault.open, now_ms())
-        return Sender(True, agreement, self._objection(partner, address), self._is_known(partner, address),
-                      str(self._node.data_dir.chunks))
+        return Sender(
+            True,
+            agreement,
+            self._objection(partner, address),
+            self._is_known(partner, address),
+            str(self._node.data_dir.chunks),
+        )
 
     @handles
     async def _refused(self, _: Worker, request: ReportRefusal) -> None:

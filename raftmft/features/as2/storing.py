@@ -37,8 +37,11 @@ class Storing:
         with _as_rejection():
             target = self._arrivals.target_of(own_session(worker, request.session), request.arrival)
             self._arrivals.check_upload(target, request.size_bytes)
-            is_inline = (request.size_bytes <= MAX_INLINE_BYTES and self._may_log_content()
-                         and self._arrivals.case_of(target, Manifest(request.size_bytes), "") is None)
+            is_inline = (
+                request.size_bytes <= MAX_INLINE_BYTES
+                and self._may_log_content()
+                and self._arrivals.case_of(target, Manifest(request.size_bytes), "") is None
+            )
         return StoragePlan(is_inline, bool(options.get(AS2_KEEP_CONTENT_KEY)))
 
     def _may_log_content(self) -> bool:
@@ -71,9 +74,22 @@ class Storing:
                 case = self._arrivals.case_of(target, payload.manifest, payload.digest)
             verdict = None if case is None else await node.inspector.verdict(case)
         staged = {one.staged: one.manifest for one in (payload, body) if one is not None and one.staged}
-        value = await node.staged_uploads.commit(session, staged, lambda placement: As2Receive(
-            session, request.arrival, payload.manifest, payload.inline, payload.digest,
-            body.manifest if body else None, request.keeps_body, placement, verdict, request.mdn))
+        value = await node.staged_uploads.commit(
+            session,
+            staged,
+            lambda placement: As2Receive(
+                session,
+                request.arrival,
+                payload.manifest,
+                payload.inline,
+                payload.digest,
+                body.manifest if body else None,
+                request.keeps_body,
+                placement,
+                verdict,
+                request.mdn,
+            ),
+        )
         if "refused" in value:
             raise Rejected(Code.REFUSED, value["refused"])
 

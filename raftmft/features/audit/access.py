@@ -57,14 +57,20 @@ async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str
         view = profile.view
         rules = [rule for rule in view.rules.values() if rule.mount.folder == folder]
         # A folder can be mounted twice, and one mount may allow what the other denies.
-        may = {names: any(view.rule(path).rights & READ for path in view.paths(rules[0].mount.root, names))
-               for names in sorted(rule.mount.below + rule.path[len(rule.mount.at):] for rule in rules)}
+        may = {
+            names: any(view.rule(path).rights & READ for path in view.paths(rules[0].mount.root, names))
+            for names in sorted(rule.mount.below + rule.path[len(rule.mount.at) :] for rule in rules)
+        }
         if given := [names for names in may if may[names]]:
             found[user] = {
                 "may_read": [path_text(names) for names in given],
-                "except": [path_text(names) for names in may
-                           if not may[names] and any(names[:len(above)] == above for above in given)],
-                "groups": sorted({group for rule in rules if rule.rights & READ for group in rule.groups})}
+                "except": [
+                    path_text(names)
+                    for names in may
+                    if not may[names] and any(names[: len(above)] == above for above in given)
+                ],
+                "groups": sorted({group for rule in rules if rule.rights & READ for group in rule.groups}),
+            }
     return found
 
 

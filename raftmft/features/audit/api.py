@@ -22,25 +22,49 @@ T = TypeVar("T")
 SEARCH_S = 0.5
 """A search that can skip packs continues with further steps for this long."""
 _TEXT = (str, None)
-RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
-          "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
+RECORD = {
+    "index": int,
+    "time": str,
+    "kind": str,
+    "user": _TEXT,
+    "path": _TEXT,
+    "target": _TEXT,
+    "member": _TEXT,
+    "address": _TEXT,
+    "session": (int, None),
+    "size": (int, None),
+    "digest": _TEXT,
+    "outcome": str,
+    "hash": str,
+}
 SHOWN = {**RECORD, "protocol": _TEXT}
 REMOVED = {"removed": ({"records": int, "index": int, "time": str, "notice": str}, None)}
-TIMES = (Field("since", "time", "only records at or after this time"),
-         Field("until", "time", "only records before this time"))
+TIMES = (
+    Field("since", "time", "only records at or after this time"),
+    Field("until", "time", "only records before this time"),
+)
 ANY_HOLDER = Field("any_holder", "flag", "match `user` as it was recorded, whichever account had that name")
 _HOLDERS = {"other_holders": bool}
 _FILTERS = (
     Field("user", "text", "only records of this user, also under former names"),
     ANY_HOLDER,
-    Field("kind", "text", "only records of this kind; the panel's word for a kind, such as upload, is accepted too",
-          choices=KIND_CHOICES),
+    Field(
+        "kind",
+        "text",
+        "only records of this kind; the panel's word for a kind, such as upload, is accepted too",
+        choices=KIND_CHOICES,
+    ),
     Field("path", "text", "only records with this path or target, as the user sees it"),
     Field("after", "whole", "only records after this index"),
     Field("before", "whole", "only records before this index"),
     *TIMES,
-    Field("limit", "whole", "the maximum number of records, exceeded only to keep the records of one index together",
-          low=1, high=MAX_QUERY_RECORDS),
+    Field(
+        "limit",
+        "whole",
+        "the maximum number of records, exceeded only to keep the records of one index together",
+        low=1,
+        high=MAX_QUERY_RECORDS,
+    ),
     Field("newest", "flag", "return the last matching records instead of the first"),
 )
 _SELECTING = ("user", "any_holder", "kind", "path")
@@ -62,8 +86,9 @@ class AuditApi:
     `pack_filter` provides what the transfer index knows about the packs.
     """
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader,
-                 pack_filter: OpenPackFilter = nullcontext) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, pack_filter: OpenPackFilter = nullcontext
+    ) -> None:
         self._state, self._epoch, self._reader, self._pack_filter = state, epoch, reader, pack_filter
 
     def operations(self) -> list[Operation]:
@@ -71,25 +96,49 @@ class AuditApi:
         after = Field("after", "whole", "only records after this index")
         limit = Field("limit", "whole", "the maximum number of records; default: 1000", low=1, high=MAX_QUERY_RECORDS)
         return [
-            Operation("GET", f"{V1}/audit", "Query the audit log, oldest first", self._query,
-                      {"records": [SHOWN], "more": bool, **_HOLDERS, **REMOVED}, query=_FILTERS),
-            Operation("GET", f"{V1}/audit/search",
-                      "Search the audit log, newest first; repeat the request until `next` is null",
-                      self._search, {"records": [SHOWN], "next": (int, None), **_HOLDERS, **REMOVED}, query=(
-                          *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
-                          ANY_HOLDER,
-                          Field("contains", "text", "only records with this text in path, target, address or digest"),
-                          Field("before", "whole", "the value of `next` in the previous response"))),
-            Operation("GET", f"{V1}/audit/chain",
-                      "List audit records in the form that is hashed, with times in milliseconds and member ids",
-                      self._chain,
-                      {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT], **_HOLDERS,
-                       **REMOVED},
-                      query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING))),
-            Operation("GET", f"{V1}/audit/verify", "Verify the hash chain of this node's entire audit log",
-                      self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str, **REMOVED}),
-            Operation("GET", f"{V1}/audit/retention", "Show how long audit records are kept, and which were removed",
-                      self._retention, {"delete_after_s": int, "delay": _TEXT, **REMOVED}),
+            Operation(
+                "GET",
+                f"{V1}/audit",
+                "Query the audit log, oldest first",
+                self._query,
+                {"records": [SHOWN], "more": bool, **_HOLDERS, **REMOVED},
+                query=_FILTERS,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/audit/search",
+                "Search the audit log, newest first; repeat the request until `next` is null",
+                self._search,
+                {"records": [SHOWN], "next": (int, None), **_HOLDERS, **REMOVED},
+                query=(
+                    *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
+                    ANY_HOLDER,
+                    Field("contains", "text", "only records with this text in path, target, address or digest"),
+                    Field("before", "whole", "the value of `next` in the previous response"),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/audit/chain",
+                "List audit records in the form that is hashed, with times in milliseconds and member ids",
+                self._chain,
+                {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT], **_HOLDERS, **REMOVED},
+                query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING)),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/audit/verify",
+                "Verify the hash chain of this node's entire audit log",
+                self._verify,
+                {"ok": bool, "bad_index": (int, None), "count": int, "head": str, **REMOVED},
+            ),
+            Operation(
+                "GET",
+                f"{V1}/audit/retention",
+                "Show how long audit records are kept, and which were removed",
+                self._retention,
+                {"delete_after_s": int, "delay": _TEXT, **REMOVED},
+            ),
         ]
 
     async def _query(self, call: Call) -> Any:
@@ -98,16 +147,24 @@ class AuditApi:
         await self._epoch.barrier()
         holders = self._follow_account(query)
         records, more = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
-        return {"records": self._shown(records), "more": more, **holders,
-                **removal(self._state.machine.audit.removed, query)}
+        return {
+            "records": self._shown(records),
+            "more": more,
+            **holders,
+            **removal(self._state.machine.audit.removed, query),
+        }
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
         query = {**call.query, "kind": stored_kind(call.query.get("kind"))}
         holders = self._follow_account(query)
         records, before = await self._find(lambda audit, skips: search_steps(audit, SEARCH_S * skips, **query))
-        return {"records": self._shown(records), "next": before, **holders,
-                **removal(self._state.machine.audit.removed, query)}
+        return {
+            "records": self._shown(records),
+            "next": before,
+            **holders,
+            **removal(self._state.machine.audit.removed, query),
+        }
 
     def _follow_account(self, query: dict[str, Any]) -> dict[str, bool]:
         """Replaces the query's user with periods if a rename has affected it, and returns the answer's _HOLDERS."""
@@ -119,6 +176,7 @@ class AuditApi:
 
     async def _find(self, work: Callable[[AuditLog, bool], tuple[list[Record], T]]) -> tuple[list[Record], T]:
         """Calls `work` in a thread with the log, and with whether it can skip packs. Adds each record's protocol."""
+
         def filtered(audit: AuditLog) -> tuple[list[Record], T]:
             with self._pack_filter() as known:
                 if known is not None:
@@ -130,8 +188,10 @@ class AuditApi:
 
     def _shown(self, records: list[dict[str, Any]]) -> list[dict[str, Any]]:
         names = self._state.machine.members.names()
-        return [{**record, "time": iso(record["time"]), "member": names.get(record["member"], record["member"])}
-                for record in records]
+        return [
+            {**record, "time": iso(record["time"]), "member": names.get(record["member"], record["member"])}
+            for record in records
+        ]
 
     async def _chain(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -145,14 +205,22 @@ class AuditApi:
 
         records, removed = await self._find(page)
         protocols = [record.pop("protocol") for record in records]  # a record has only what its hash covers
-        return {"through": max(through, removed.at), "records": records, "protocols": protocols, **holders,
-                **removal(removed, query)}
+        return {
+            "through": max(through, removed.at),
+            "records": records,
+            "protocols": protocols,
+            **holders,
+            **removal(removed, query),
+        }
 
     async def _retention(self, _: Call) -> Any:
         await self._epoch.barrier()
         expiry = self._state.machine.audit_expiry
-        return {"delete_after_s": expiry.period_s, "delay": expiry.due()[1] or None,
-                **removal(self._state.machine.audit.removed, {})}
+        return {
+            "delete_after_s": expiry.period_s,
+            "delay": expiry.due()[1] or None,
+            **removal(self._state.machine.audit.removed, {}),
+        }
 
     async def _verify(self, _: Call) -> Any:
         await self._epoch.barrier()
@@ -164,8 +232,9 @@ def removal(removed: Removed, query: dict[str, Any]) -> dict[str, Any]:
     return {"removed": removed.shown() if removed.affects(query.get("after", 0), query.get("since", 0)) else None}
 
 
-def search_steps(audit: AuditLog, duration_s: float, *, before: int = END, limit: int = 100,
-                 **filters: Any) -> tuple[list[Record], int | None]:
+def search_steps(
+    audit: AuditLog, duration_s: float, *, before: int = END, limit: int = 100, **filters: Any
+) -> tuple[list[Record], int | None]:
     """Like `AuditLog.search`, but runs further steps until `limit` records are found or `duration_s` has passed."""
     deadline_s = time.monotonic() + duration_s
     records, following = audit.search(before=before, limit=limit, **filters)
@@ -182,5 +251,10 @@ def _filters(call: Call) -> dict[str, Any]:
 
 def _verdict(audit: AuditLog) -> dict[str, Any]:
     bad = audit.verify()
-    return {"ok": bad is None, "bad_index": bad, "count": audit.count - audit.removed.records, "head": audit.head,
-            **removal(audit.removed, {})}
+    return {
+        "ok": bad is None,
+        "bad_index": bad,
+        "count": audit.count - audit.removed.records,
+        "head": audit.head,
+        **removal(audit.removed, {}),
+    }

@@ -54,15 +54,22 @@ def _plan_syslog(plan: Plan, given: Fields) -> None:
     stored = present.sealed_identity if present else b""
     sealed = stored if identity is None else plan.sealed(IDENTITY, identity, stored, is_new=present is None)
     if sealed is None:
-        plan.warn(f"the audit log is not sent to syslog, because the client certificate is missing; provide "
-                  f"{identity} and apply again")
+        plan.warn(
+            f"the audit log is not sent to syslog, because the client certificate is missing; provide "
+            f"{identity} and apply again"
+        )
     elif wanted != before or sealed != stored:
         # A first receiver also gets the records of this plan.
         after = None if present else plan.stored.view.rows("SELECT applied FROM clock")[0][0]
-        plan.add(Phase.PROTECTIONS,
-                 SyslogSet(wanted["address"], wanted["ca"], sealed, wanted["format"], after, plan.actor))
-        plan.describe("change" if present else "add", "syslog", wanted["address"],
-                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client certificate"])
+        plan.add(
+            Phase.PROTECTIONS, SyslogSet(wanted["address"], wanted["ca"], sealed, wanted["format"], after, plan.actor)
+        )
+        plan.describe(
+            "change" if present else "add",
+            "syslog",
+            wanted["address"],
+            differences(before, wanted, is_new=present is None, text=_text) or ["a new client certificate"],
+        )
 
 
 def _text(field: str, value: Any) -> str:

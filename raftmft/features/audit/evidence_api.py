@@ -35,12 +35,34 @@ from raftmft.node.runtime.state import ReplicatedState
 
 AUDIT_KEY = "audit key"
 _TEXT = (str, None)
-PROOF = {"checkpoint": {**SIGNED, "signature": str}, "proofs": [{
-    "record": {name: shape for name, shape in RECORD.items() if name != "hash"} | {"time": int},
-    "salt": str, "siblings": [[str]]}]}
+PROOF = {
+    "checkpoint": {**SIGNED, "signature": str},
+    "proofs": [
+        {
+            "record": {name: shape for name, shape in RECORD.items() if name != "hash"} | {"time": int},
+            "salt": str,
+            "siblings": [[str]],
+        }
+    ],
+}
 _SYSLOG = {"address": _TEXT, "format": _TEXT, "sent_index": (int, None), "last_index": int, "error": _TEXT}
-_ACCESS = {"folder": str, "users": [{"user": str, "account": str, "may_read": [str], "except": [str], "groups": [str],
-                                     "opens": int, "in_place": int, "first": _TEXT, "last": _TEXT}], **REMOVED}
+_ACCESS = {
+    "folder": str,
+    "users": [
+        {
+            "user": str,
+            "account": str,
+            "may_read": [str],
+            "except": [str],
+            "groups": [str],
+            "opens": int,
+            "in_place": int,
+            "first": _TEXT,
+            "last": _TEXT,
+        }
+    ],
+    **REMOVED,
+}
 
 
 class EvidenceApi:
@@ -55,20 +77,45 @@ class EvidenceApi:
         return [
             Operation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
             Operation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
-            Operation("GET", f"{V1}/audit/proof", "Get a signed checkpoint of the audit log, optionally with proofs",
-                      self._proof, PROOF, query=(
-                          Field("index", "whole", "include an inclusion proof for each record with this index"),
-                          Field("records", "whole", "cover only this many records from the start of the log", low=1))),
-            Operation("GET", f"{V1}/audit/access", "Report who can read a shared folder, and who has read from it",
-                      self._access, _ACCESS,
-                      query=(Field("folder", "text", "the folder's name", required=True), *TIMES)),
-            Operation("GET", syslog, "Show the syslog receiver and the last index that it has received", self._syslog,
-                      _SYSLOG),
-            Operation("PUT", syslog, "Send the audit log to a syslog receiver", self._set_syslog, _SYSLOG, body=(
-                *fields_of(Syslog),
-                Field("identity", "text", "a client certificate and its key, in PEM format", most=MAX_PEM_CHARS),
-                Field("after", "whole", "send the records after this index; default: continue after the last record "
-                                        "sent, or start with new records if there was no receiver"))),
+            Operation(
+                "GET",
+                f"{V1}/audit/proof",
+                "Get a signed checkpoint of the audit log, optionally with proofs",
+                self._proof,
+                PROOF,
+                query=(
+                    Field("index", "whole", "include an inclusion proof for each record with this index"),
+                    Field("records", "whole", "cover only this many records from the start of the log", low=1),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/audit/access",
+                "Report who can read a shared folder, and who has read from it",
+                self._access,
+                _ACCESS,
+                query=(Field("folder", "text", "the folder's name", required=True), *TIMES),
+            ),
+            Operation(
+                "GET", syslog, "Show the syslog receiver and the last index that it has received", self._syslog, _SYSLOG
+            ),
+            Operation(
+                "PUT",
+                syslog,
+                "Send the audit log to a syslog receiver",
+                self._set_syslog,
+                _SYSLOG,
+                body=(
+                    *fields_of(Syslog),
+                    Field("identity", "text", "a client certificate and its key, in PEM format", most=MAX_PEM_CHARS),
+                    Field(
+                        "after",
+                        "whole",
+                        "send the records after this index; default: continue after the last record "
+                        "sent, or start with new records if there was no receiver",
+                    ),
+                ),
+            ),
             Operation("DELETE", syslog, "Stop sending the audit log to syslog", self._remove_syslog, _SYSLOG),
         ]
 
@@ -86,26 +133,42 @@ class EvidenceApi:
             sealed = await self._vault.seal(AUDIT_KEY, key.private_bytes_raw())
             await self._epoch.value(AuditKeySet(public_line(key), sealed, renew, actor))
         try:
-            return Ed25519PrivateKey.from_private_bytes(self._vault.open(AUDIT_KEY,
-                                                                         self._machine.audit_archive.sealed_key))
+            return Ed25519PrivateKey.from_private_bytes(
+                self._vault.open(AUDIT_KEY, self._machine.audit_archive.sealed_key)
+            )
         except SealBroken:
-            raise Rejected(Code.CONFLICT, "the audit key cannot be decrypted after a restore without a key export; "
-                                          "create a new one with raftmft audit key --renew") from None
+            raise Rejected(
+                Code.CONFLICT,
+                "the audit key cannot be decrypted after a restore without a key export; "
+                "create a new one with raftmft audit key --renew",
+            ) from None
 
     async def _proof(self, call: Call) -> Any:
         key, index = await self.signing_key(call.actor), call.query.get("index", -1)
         count, settings = self._machine.audit.count, self._machine.settings
         if (records := call.query.get("records", count)) > count:
-            raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}; either this is "
-                                           "a different cluster, or the newest records were lost")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"the audit log has only {count} records, not {records}; either this is "
+                "a different cluster, or the newest records were lost",
+            )
         if records < (removed := self._machine.audit.removed).records:
             raise Rejected(Code.NOT_FOUND, too_old(removed, records))
         root, proofs = await self._reader.read(lambda audit: prove(audit, records, index))
         if index >= 0 and not proofs:
             hint = removed.notice if removed.affects(index - 1) else "see raftmft audit query"
             raise Rejected(Code.NOT_FOUND, f"no audit record has the index {index}; {hint}")
-        return {"checkpoint": sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
-                                   records=records, root=root.hex()), "proofs": proofs}
+        return {
+            "checkpoint": sign(
+                key,
+                cluster=settings.cluster,
+                cluster_id=settings.cluster_id,
+                time=iso(now_ms()),
+                records=records,
+                root=root.hex(),
+            ),
+            "proofs": proofs,
+        }
 
     async def _access(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -122,8 +185,14 @@ class EvidenceApi:
         readers = await who_may(self._machine, folder)
         for user in sorted(readers | reads):
             await trio.lowlevel.checkpoint()
-            users.append({"user": user, "account": account_of(self._machine, user, now_ms()),
-                          **readers.get(user, NOTHING), **reads.get(user, NEVER)})
+            users.append(
+                {
+                    "user": user,
+                    "account": account_of(self._machine, user, now_ms()),
+                    **readers.get(user, NOTHING),
+                    **reads.get(user, NEVER),
+                }
+            )
         return {"folder": folder, "users": users, **removal(self._machine.audit.removed, call.query)}
 
     async def _syslog(self, _: Call) -> Any:
@@ -141,7 +210,8 @@ class EvidenceApi:
             raise BadRequest(str(error)) from None
         sealed = identity and await self._vault.seal(IDENTITY, identity)
         await self._epoch.value(
-            SyslogSet(body["address"], body["ca"], sealed, body.get("format", "json"), body.get("after"), call.actor))
+            SyslogSet(body["address"], body["ca"], sealed, body.get("format", "json"), body.get("after"), call.actor)
+        )
         return await self._syslog(call)
 
     async def _remove_syslog(self, call: Call) -> Any:

@@ -36,8 +36,9 @@ _CARRIED = ("feature level ", f"config set {TEMPORARY_KEY}=")
 class Expirer:
     """Acts only on the leader, and only while a period is set. `apply` decides what is due, so any step is safe."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, packer: Packer,
-                 leads: Callable[[], bool]) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, packer: Packer, leads: Callable[[], bool]
+    ) -> None:
         self._expiry, self._epoch, self._reader = state.machine.audit_expiry, epoch, reader
         self._packer, self._leads, self._changed = packer, leads, trio.Event()
         state.subscribe(lambda *_: self._changed.set(), (Arrange, ClusterResume, ConfigSet, HoldRelease, PlanStep))
@@ -84,8 +85,11 @@ def removal_of(audit: AuditLog, packs: Sequence[Pack]) -> AuditExpire:
     targets = list(audit.removed.carried)
     for pack in packs:
         with suppress(PackUnreadable):  # a lost pack must not keep all later ones forever
-            targets += [record["target"] for record in audit.records_in(pack, AuditQuery(kind="admin"))
-                        if (record["target"] or "").startswith(_CARRIED)]
+            targets += [
+                record["target"]
+                for record in audit.records_in(pack, AuditQuery(kind="admin"))
+                if (record["target"] or "").startswith(_CARRIED)
+            ]
     latest = {prefix: target for target in targets for prefix in _CARRIED if target.startswith(prefix)}
     return AuditExpire(packs[-1].version, tuple(latest.values()))
 

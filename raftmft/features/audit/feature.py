@@ -32,8 +32,15 @@ GAUGES = {
 class AuditFeature(Feature):
     """`reader` serves the admin API. The tasks have their own reader, so that long queries cannot delay them."""
 
-    sections = {"syslog": Section(SyslogInFile, "the syslog receiver of the audit log", document.export_receiver,
-                                  needs_admin=True, is_named=False)}
+    sections = {
+        "syslog": Section(
+            SyslogInFile,
+            "the syslog receiver of the audit log",
+            document.export_receiver,
+            needs_admin=True,
+            is_named=False,
+        )
+    }
     exported_tables = ("syslog",)
     gauges = GAUGES
     plan = staticmethod(document.plan_all)
@@ -52,8 +59,11 @@ class AuditFeature(Feature):
         self._sender.share_with_members(node.failover, node)
 
     def tasks(self) -> list[Task]:
-        return [Task("audit-packing", self._packer.run), Task("audit-expiry", self._expirer.run),
-                Task("audit-syslog", self._sender.run)]
+        return [
+            Task("audit-packing", self._packer.run),
+            Task("audit-expiry", self._expirer.run),
+            Task("audit-syslog", self._sender.run),
+        ]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         if (receiver := self._machine.audit_archive.receiver()) is None:
@@ -68,14 +78,21 @@ class AuditFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*AuditApi(node.state, node.epoch, self.reader, self.pack_filter).operations(),
-                *self.evidence.operations()]
+        return [
+            *AuditApi(node.state, node.epoch, self.reader, self.pack_filter).operations(),
+            *self.evidence.operations(),
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         receiver = self._machine.audit_archive.receiver()
         if receiver is not None and receiver.error:
-            yield Entry("syslog", 1, f"Audit records cannot be sent to the syslog receiver {receiver.address}: "
-                        f"{clipped_error(receiver.error)}", "raftmft audit syslog show")
+            yield Entry(
+                "syslog",
+                1,
+                f"Audit records cannot be sent to the syslog receiver {receiver.address}: "
+                f"{clipped_error(receiver.error)}",
+                "raftmft audit syslog show",
+            )
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"audit_records": self._machine.audit.count, "syslog_failing": count_of(status, "syslog")}

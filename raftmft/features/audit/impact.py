@@ -18,8 +18,10 @@ def period_change(view: StateView, period_s: int, before_s: int, now_ms: int) ->
     """Previews a new value of `audit.delete_after_s`."""
     impact = Impact()
     if is_shorter(period_s, before_s):
-        impact.warnings.append(f"Audit records and transfers are deleted permanently after {duration_text(period_s)}. "
-                               "This begins 24 hours after two keepers have made this request.")
+        impact.warnings.append(
+            f"Audit records and transfers are deleted permanently after {duration_text(period_s)}. "
+            "This begins 24 hours after two keepers have made this request."
+        )
         add_due(impact, view, period_s, now_ms)
     return impact
 
@@ -32,8 +34,10 @@ def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None
     ((packed,),) = view.rows("SELECT coalesce(sum(records), 0) FROM audit_packs WHERE last_ms <= ?", through_ms)
     if records := packed + AuditLog(view.db).count_unpacked(END, through_ms, END):
         impact.count("audit_records", Amount(records))
-        impact.lines.append(f"Retention deletes about {counted(records, 'audit record')} older than "
-                            f"{duration_text(period_s)} once there is no legal hold.")
+        impact.lines.append(
+            f"Retention deletes about {counted(records, 'audit record')} older than "
+            f"{duration_text(period_s)} once there is no legal hold."
+        )
 
 
 async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
@@ -42,7 +46,10 @@ async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_
         impact.warnings.append(
             f"Sends the audit records after index {receiver.sent} to the syslog receiver {receiver.address}. After "
             f"index {pause.backup_index}, they differ from those of the old cluster. If the receiver has such records, "
-            "start a new file there first, and verify the two logs separately (docs/recovery/recover-cluster.md).")
+            "start a new file there first, and verify the two logs separately (docs/recovery/recover-cluster.md)."
+        )
     if period_s := machine.audit_expiry.period_s:
-        impact.warnings.append(f"Deletes audit records that are older than {duration_text(period_s)}. First repeat any "
-                               "legal hold or longer period that was set since the backup.")
+        impact.warnings.append(
+            f"Deletes audit records that are older than {duration_text(period_s)}. First repeat any "
+            "legal hold or longer period that was set since the backup."
+        )

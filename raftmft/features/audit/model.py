@@ -34,7 +34,8 @@ class Syslog(Resource):
 
     address: Annotated[values.Text, AfterValidator(_address)] = Field(description="the receiver's address, HOST:PORT")
     ca: Annotated[str, Field(max_length=MAX_PEM_CHARS), AfterValidator(_authority)] = Field(
-        description="the CA certificate that verifies the receiver, in PEM format")
+        description="the CA certificate that verifies the receiver, in PEM format"
+    )
     format: Literal["json", "cef"] = Field("json", description="the format of the messages; default: json")
 
 

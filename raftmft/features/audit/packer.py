@@ -41,8 +41,9 @@ class Packer:
     records.
     """
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents,
-                 leads: Callable[[], bool]) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents, leads: Callable[[], bool]
+    ) -> None:
         self._machine, self._epoch, self._reader = state.machine, epoch, reader
         self._contents, self._leads = contents, leads
         self._due_at = math.inf
@@ -103,9 +104,14 @@ class Packer:
 
     async def _store(self, pack: Draft) -> None:
         with trio.move_on_after(STORE_LIMIT_S):
-            await self._contents.store(_once(pack.data), lambda content, _, placement: self._epoch.value(
-                AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)),
-                encrypts=False, is_pack=True)
+            await self._contents.store(
+                _once(pack.data),
+                lambda content, _, placement: self._epoch.value(
+                    AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)
+                ),
+                encrypts=False,
+                is_pack=True,
+            )
             return
         raise RaftmftError(f"a pack was not stored within {STORE_LIMIT_S:.0f} s")
 

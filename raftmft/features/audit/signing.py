@@ -31,7 +31,8 @@ def public_line(key: Ed25519PrivateKey) -> str:
 def public_key_of(public: str) -> Ed25519PublicKey:
     """Reverses `public_line`. Raises RaftmftError for another kind of key."""
     if not public.startswith("ssh-ed25519 ") or not isinstance(
-            key := load_ssh_public_key(public.encode()), Ed25519PublicKey):
+        key := load_ssh_public_key(public.encode()), Ed25519PublicKey
+    ):
         raise RaftmftError("this is not an audit key; give the public key that raftmft audit key printed")
     return key
 

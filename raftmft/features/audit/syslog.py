@@ -85,17 +85,28 @@ def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
             try:
                 context.load_cert_chain(path, password="")
             except ssl.SSLError:
-                raise ConfigError("identity must contain a certificate and its key, in PEM format and without a "
-                                  "passphrase") from None
+                raise ConfigError(
+                    "identity must contain a certificate and its key, in PEM format and without a passphrase"
+                ) from None
     return context
 
 
 class Sender:
     """Sends records while this node is the leader. Every node must call `run`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault,
-                 leads: Callable[[], bool], *, round_s: float = ROUND_S, look_s: float = LOOK_S,
-                 leads_s: float = LEADS_S, first_retry_s: float = FIRST_RETRY_S) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        reader: AuditReader,
+        vault: Vault,
+        leads: Callable[[], bool],
+        *,
+        round_s: float = ROUND_S,
+        look_s: float = LOOK_S,
+        leads_s: float = LEADS_S,
+        first_retry_s: float = FIRST_RETRY_S,
+    ) -> None:
         self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
         self.round_s, self.look_s = round_s, look_s
         self.leads_s, self.first_retry_s = leads_s, first_retry_s
@@ -137,8 +148,12 @@ class Sender:
 
     async def _report_error(self, receiver: Receiver, reason: str) -> None:
         if reason != receiver.error:
-            log.warning("cannot send audit records to the syslog receiver %s, will retry: %s", receiver.address, reason,
-                        extra=fields(address=receiver.address, reason=reason))
+            log.warning(
+                "cannot send audit records to the syslog receiver %s, will retry: %s",
+                receiver.address,
+                reason,
+                extra=fields(address=receiver.address, reason=reason),
+            )
             with suppress(RaftmftError, Rejected):  # the next failure records it again
                 await self._epoch.value(SyslogSent(receiver.version, receiver.sent, reason))
 
@@ -168,7 +183,8 @@ class Sender:
         except Failed as failure:
             error = failure.__cause__
             is_its_refusal = isinstance(error, OSError | trio.BrokenResourceError) and not isinstance(
-                error.__cause__, ssl.SSLCertVerificationError)
+                error.__cause__, ssl.SSLCertVerificationError
+            )
             if is_its_refusal and (usage := missing_usage(self._identity(receiver).decode(errors="replace"))):
                 raise Failed(f"the receiver ended the connection ({failure}); {usage}") from None
             raise
@@ -193,8 +209,10 @@ class Sender:
 
 def _frames(receiver: Receiver, cluster: str, after: int, audit: AuditLog) -> tuple[bytes, int]:
     records = audit.with_protocols(audit.query(after_index=after, limit=PAGE))
-    frames = [syslog_frame(one, cluster, cef_line(one, __version__) if receiver.format == "cef" else json_line(one))
-              for one in records]
+    frames = [
+        syslog_frame(one, cluster, cef_line(one, __version__) if receiver.format == "cef" else json_line(one))
+        for one in records
+    ]
     return b"".join(frames), records[-1]["index"] if records else after
 
 

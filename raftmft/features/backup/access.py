@@ -65,9 +65,12 @@ class TargetAccess:
     def check_outside(self, location: Location) -> None:
         """Raises ConfigError for a directory in this node's data directory, with which it would be lost."""
         if location.kind == "directory" and Path(os.path.normpath(urls.directory_of(location.url))).is_relative_to(
-                self._data_dir.path.absolute()):
-            raise ConfigError(f"{location} is in the data directory of {self._settings.name}; use a directory on "
-                              "another disk that is mounted on every host")
+            self._data_dir.path.absolute()
+        ):
+            raise ConfigError(
+                f"{location} is in the data directory of {self._settings.name}; use a directory on "
+                "another disk that is mounted on every host"
+            )
 
     async def seal(self, name: str, location: Location, keys: bytes) -> bytes:
         """Encrypts a target's credentials and the result of `RepositoryKeys.for_cluster` for the replicated state."""
@@ -78,25 +81,42 @@ class TargetAccess:
         try:
             credentials, keys = msgpack.unpackb(self._vault.open(f"backup target {target.name}", target.sealed))
         except SealBroken:
-            raise RaftmftError(f"the keys of the backup target {target.name} were lost in a restore without a key "
-                               "export; remove the target and add it again") from None
+            raise RaftmftError(
+                f"the keys of the backup target {target.name} were lost in a restore without a key "
+                "export; remove the target and add it again"
+            ) from None
         return Location(target.settings.location, target.settings.options, credentials), keys
 
     def open(self, name: str) -> AbstractAsyncContextManager[Agent]:
         """Starts a backup process for a target, for the duration of a block. Raises Rejected or RaftmftError."""
         target = self.require(name)
-        return self.open_location(*self.unseal(target), append_only=target.settings.append_only,
-                                  bandwidth=target.settings.bandwidth)
+        return self.open_location(
+            *self.unseal(target), append_only=target.settings.append_only, bandwidth=target.settings.bandwidth
+        )
 
     @asynccontextmanager
-    async def open_location(self, location: Location, keys: bytes, *, append_only: bool = True, bandwidth: int = 0,
-                            callbacks: Callbacks | None = None,
-                            variables: Mapping[str, str] | None = None) -> AsyncIterator[Agent]:
+    async def open_location(
+        self,
+        location: Location,
+        keys: bytes,
+        *,
+        append_only: bool = True,
+        bandwidth: int = 0,
+        callbacks: Callbacks | None = None,
+        variables: Mapping[str, str] | None = None,
+    ) -> AsyncIterator[Agent]:
         """Like `open`, for any location. `callbacks` can replace the check of its addresses. See also `started`."""
         scratch, cache = self._scratch / secrets.token_hex(8), self._cache_of(location, keys)
-        setup = {"location": [location.url, dict(location.options), dict(location.secrets)], "keys": keys,
-                 "append_only": append_only, "bandwidth": bandwidth, "stall_s": STALL_S, "cache": str(cache),
-                 "scratch": str(scratch), "chunks": str(self._data_dir.chunks)}
+        setup = {
+            "location": [location.url, dict(location.options), dict(location.secrets)],
+            "keys": keys,
+            "append_only": append_only,
+            "bandwidth": bandwidth,
+            "stall_s": STALL_S,
+            "cache": str(cache),
+            "scratch": str(scratch),
+            "chunks": str(self._data_dir.chunks),
+        }
         await self._processes.acquire_on_behalf_of(scratch)
         self._in_use += (scratch, cache)
         try:
@@ -139,8 +159,9 @@ class TargetAccess:
         for path in list(folder.glob("*")):
             if path not in wanted and path not in self._in_use:
                 with suppress(OSError):  # It is renamed first, because a process may be about to use the name again.
-                    await trio.to_thread.run_sync(shutil.rmtree, path.rename(self._scratch / secrets.token_hex(8)),
-                                                  True)
+                    await trio.to_thread.run_sync(
+                        shutil.rmtree, path.rename(self._scratch / secrets.token_hex(8)), True
+                    )
 
     def _cache_of(self, location: Location, keys: bytes) -> Path:
         return cache_of(self._data_dir.path, location, keys)
@@ -159,5 +180,6 @@ class TargetAccess:
                 return await proxies.route(self._machine if is_checked else None, self._settings, host, port)
             except Failed as failure:
                 raise RaftmftError(str(failure)) from None
-        raise RaftmftError(f"{host} cannot be resolved within {RESOLVE_LIMIT_S:.0f} s; check this member's DNS "
-                           "settings")
+        raise RaftmftError(
+            f"{host} cannot be resolved within {RESOLVE_LIMIT_S:.0f} s; check this member's DNS settings"
+        )

@@ -17,8 +17,9 @@ class ClientActivity:
     `moves_data` returns the former, and `applied` returns the Raft index of the local state.
     """
 
-    def __init__(self, moves_data: Callable[[], bool], applied: Callable[[], int],
-                 busy_entries_s: float = BUSY_ENTRIES_S) -> None:
+    def __init__(
+        self, moves_data: Callable[[], bool], applied: Callable[[], int], busy_entries_s: float = BUSY_ENTRIES_S
+    ) -> None:
         self._moves_data, self._applied, self._busy_entries_s = moves_data, applied, busy_entries_s
         self._since_s, self._index, self._has_entries = trio.current_time(), applied(), False
 

@@ -49,8 +49,14 @@ class Agent:
         self.failure = ""
         """Why the process has ended, or "" while it is running."""
 
-    async def call(self, function: str, arguments: Mapping[str, Any] | None = None, callbacks: Callbacks | None = None,
-                   *, background: bool = True) -> Any:
+    async def call(
+        self,
+        function: str,
+        arguments: Mapping[str, Any] | None = None,
+        callbacks: Callbacks | None = None,
+        *,
+        background: bool = True,
+    ) -> Any:
         """Runs "module:function" in the process, and returns its result. Raises RaftmftError.
 
         `callbacks` answer the function's `task.ask`, and a RaftmftError from one of them is raised there. With
@@ -115,8 +121,9 @@ class Agent:
 
 
 @asynccontextmanager
-async def started(setup: Mapping[str, Any], callbacks: Callbacks,
-                  variables: Mapping[str, str] | None = None) -> AsyncIterator[Agent]:
+async def started(
+    setup: Mapping[str, Any], callbacks: Callbacks, variables: Mapping[str, str] | None = None
+) -> AsyncIterator[Agent]:
     """Starts a backup process, and kills it when the block ends. Raises RaftmftError.
 
     `callbacks` answer the questions that belong to no call. `variables` are added to its environment.

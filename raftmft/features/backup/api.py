@@ -62,34 +62,87 @@ MIN_BANDWIDTH = 64 << 10
 MAX_KEPT, DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS, MAX_WAIT_MS = 100_000, 1000, 10_000, 10_000
 MAX_SETTINGS_BYTES = 128 << 10
 
-JOB = {"id": int, "target": str, "kind": str, "state": str, "actor": str, "member": str, "attempt": int, "began": str,
-       "ended": (str, None), "error": str, "result": None,
-       "progress": ({"phase": str, "done": int, "total": int, "unit": str}, None)}
-TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_run": (str, None),
-          "keep": {name: int for name in GENERATIONS}, "append_only": bool, "bandwidth": int, "added": str,
-          "verify_every_s": int,
-          "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None),
-          "storage_warning": str}
-SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
-            "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int,
-            "lost_chunks": int,
-            "diverged": str}
+JOB = {
+    "id": int,
+    "target": str,
+    "kind": str,
+    "state": str,
+    "actor": str,
+    "member": str,
+    "attempt": int,
+    "began": str,
+    "ended": (str, None),
+    "error": str,
+    "result": None,
+    "progress": ({"phase": str, "done": int, "total": int, "unit": str}, None),
+}
+TARGET = {
+    "name": str,
+    "location": str,
+    "options": None,
+    "schedule": str,
+    "next_run": (str, None),
+    "keep": {name: int for name in GENERATIONS},
+    "append_only": bool,
+    "bandwidth": int,
+    "added": str,
+    "verify_every_s": int,
+    "last_good": ({"snapshot": str, "time": str, "age_s": int}, None),
+    "error": str,
+    "job": (JOB, None),
+    "storage_warning": str,
+}
+SNAPSHOT = {
+    "id": str,
+    "time": str,
+    "state": str,
+    "cluster": str,
+    "cluster_id": str,
+    "index": int,
+    "users": int,
+    "files": int,
+    "file_bytes": int,
+    "audit_records": int,
+    "audit_head": str,
+    "missing_chunks": int,
+    "lost_chunks": int,
+    "diverged": str,
+}
 
 _LOCATION = Field("location", "text", "a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH", most=1024)
 _SETTINGS = (
-    Field("options", "object", "the options of the location: endpoint, region, addressing, sse, sse_kms_key_id, ca and "
-                               "credential_process for S3; host_key and ssh_rsa for SFTP"),
-    Field("credentials", "object", "access_key, secret_key and session_token for S3; key, key_passphrase and password "
-                                   "for SFTP"),
+    Field(
+        "options",
+        "object",
+        "the options of the location: endpoint, region, addressing, sse, sse_kms_key_id, ca and "
+        "credential_process for S3; host_key and ssh_rsa for SFTP",
+    ),
+    Field(
+        "credentials",
+        "object",
+        "access_key, secret_key and session_token for S3; key, key_passphrase and password for SFTP",
+    ),
     Field("schedule", "text", f"when to run: {FORMS}; empty for never", most=schedules.MAX_SCHEDULE_CHARS),
-    *(Field(f"keep_{name}", "whole", f"how many {'of the latest' if name == 'last' else name} snapshots to keep; if "
-                                     "all counts are 0, every snapshot is kept", high=MAX_KEPT)
-      for name in GENERATIONS),
+    *(
+        Field(
+            f"keep_{name}",
+            "whole",
+            f"how many {'of the latest' if name == 'last' else name} snapshots to keep; if "
+            "all counts are 0, every snapshot is kept",
+            high=MAX_KEPT,
+        )
+        for name in GENERATIONS
+    ),
     Field("append_only", "flag", "never delete anything at the location; it cannot be turned off"),
     Field("bandwidth", "whole", "the limit for the whole cluster in bytes per second; 0 for none"),
-    Field("verify_every_s", "whole", "the period in which runs read all stored content once; 0 for never; default: 30 "
-                                     "days", high=MAX_VERIFY_EVERY_S),
-    Field("take_over", "flag", "claim a repository that belongs to another cluster"))
+    Field(
+        "verify_every_s",
+        "whole",
+        "the period in which runs read all stored content once; 0 for never; default: 30 days",
+        high=MAX_VERIFY_EVERY_S,
+    ),
+    Field("take_over", "flag", "claim a repository that belongs to another cluster"),
+)
 
 
 class BackupTargetsApi:
@@ -102,45 +155,111 @@ class BackupTargetsApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         one = f"{TARGETS}/{{name}}"
-        new = (Field("name", "text", "the target's name", required=True, most=64), replace(_LOCATION, required=True),
-               Field("passphrase", "text", "encrypts a new repository, or opens an existing one; it is not stored",
-                     required=True, most=MAX_PASSPHRASE_BYTES), *_SETTINGS)
+        new = (
+            Field("name", "text", "the target's name", required=True, most=64),
+            replace(_LOCATION, required=True),
+            Field(
+                "passphrase",
+                "text",
+                "encrypts a new repository, or opens an existing one; it is not stored",
+                required=True,
+                most=MAX_PASSPHRASE_BYTES,
+            ),
+            *_SETTINGS,
+        )
         return [
             Operation("GET", TARGETS, "List the backup targets", self._list, {"targets": [TARGET]}),
-            Operation("POST", TARGETS, "Add a backup target, and create its repository if there is none", self._add,
-                      {**TARGET, "is_new": bool}, body=new),
-            Operation("PATCH", one, "Change a backup target. A location replaces the options and credentials too",
-                      self._set, TARGET, body=(_LOCATION, *_SETTINGS)),
-            Operation("DELETE", one, "Remove a backup target, without deleting anything at its location", self._remove,
-                      {"name": str, "location": str}),
-            Operation("POST", f"{one}/passphrase", "Change the passphrase of a backup target; after a failure, repeat "
-                                                   "the request", self._change_passphrase,
-                      {"name": str, "location": str, "warnings": [str]}, body=(
-                          Field("passphrase", "text", "the current passphrase", required=True,
-                                most=MAX_PASSPHRASE_BYTES),
-                          Field("new_passphrase", "text", "one line; it is not stored", required=True,
-                                most=MAX_PASSPHRASE_BYTES))),
-            Operation("GET", f"{one}/snapshots", "List the newest snapshots on a backup target, oldest first",
-                      self._snapshots, {"snapshots": [SNAPSHOT], "total": int, "problems": [str]},
-                      query=(limit_field("snapshots", DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS),)),
+            Operation(
+                "POST",
+                TARGETS,
+                "Add a backup target, and create its repository if there is none",
+                self._add,
+                {**TARGET, "is_new": bool},
+                body=new,
+            ),
+            Operation(
+                "PATCH",
+                one,
+                "Change a backup target. A location replaces the options and credentials too",
+                self._set,
+                TARGET,
+                body=(_LOCATION, *_SETTINGS),
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Remove a backup target, without deleting anything at its location",
+                self._remove,
+                {"name": str, "location": str},
+            ),
+            Operation(
+                "POST",
+                f"{one}/passphrase",
+                "Change the passphrase of a backup target; after a failure, repeat the request",
+                self._change_passphrase,
+                {"name": str, "location": str, "warnings": [str]},
+                body=(
+                    Field("passphrase", "text", "the current passphrase", required=True, most=MAX_PASSPHRASE_BYTES),
+                    Field(
+                        "new_passphrase", "text", "one line; it is not stored", required=True, most=MAX_PASSPHRASE_BYTES
+                    ),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{one}/snapshots",
+                "List the newest snapshots on a backup target, oldest first",
+                self._snapshots,
+                {"snapshots": [SNAPSHOT], "total": int, "problems": [str]},
+                query=(limit_field("snapshots", DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS),),
+            ),
             Operation("POST", f"{one}/run", "Start a backup", partial(self._begin, RUN), JOB, OPERATOR),
-            Operation("POST", f"{one}/prune", "Start deleting the snapshots that are not kept, and their data",
-                      partial(self._begin, PRUNE), JOB,
-                      body=(Field("dry_run", "flag", "only report what would be deleted"),
-                            Field("forget", "texts", "the ids of further snapshots to delete", most=64),
-                            Field("forget_diverged", "flag", "also delete the snapshots that are newer than a restored "
-                                                             "state, or were made by another cluster"))),
-            Operation("POST", f"{one}/verify", "Start verifying a backup target", partial(self._begin, VERIFY), JOB,
-                      OPERATOR, body=(Field("read_percent", "whole", "the share of content to read; default: 0",
-                                            high=100),)),
-            Operation("POST", f"{one}/cancel", "Cancel the unfinished jobs of a backup target", self._cancel,
-                      {"jobs": [int]}),
-            Operation("GET", f"{one}/jobs", "List the unfinished and recent jobs of a backup target", self._jobs,
-                      {"jobs": [JOB]}),
-            Operation("GET", f"{V1}/backup-jobs/{{id}}", "Show a backup job", self._job, JOB,
-                      where=(Field("id", "whole", "the job's id", required=True),),
-                      query=(Field("wait_ms", "whole", "how long to wait for the job to end; default: 0",
-                                   high=MAX_WAIT_MS),))]
+            Operation(
+                "POST",
+                f"{one}/prune",
+                "Start deleting the snapshots that are not kept, and their data",
+                partial(self._begin, PRUNE),
+                JOB,
+                body=(
+                    Field("dry_run", "flag", "only report what would be deleted"),
+                    Field("forget", "texts", "the ids of further snapshots to delete", most=64),
+                    Field(
+                        "forget_diverged",
+                        "flag",
+                        "also delete the snapshots that are newer than a restored "
+                        "state, or were made by another cluster",
+                    ),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{one}/verify",
+                "Start verifying a backup target",
+                partial(self._begin, VERIFY),
+                JOB,
+                OPERATOR,
+                body=(Field("read_percent", "whole", "the share of content to read; default: 0", high=100),),
+            ),
+            Operation(
+                "POST", f"{one}/cancel", "Cancel the unfinished jobs of a backup target", self._cancel, {"jobs": [int]}
+            ),
+            Operation(
+                "GET",
+                f"{one}/jobs",
+                "List the unfinished and recent jobs of a backup target",
+                self._jobs,
+                {"jobs": [JOB]},
+            ),
+            Operation(
+                "GET",
+                f"{V1}/backup-jobs/{{id}}",
+                "Show a backup job",
+                self._job,
+                JOB,
+                where=(Field("id", "whole", "the job's id", required=True),),
+                query=(Field("wait_ms", "whole", "how long to wait for the job to end; default: 0", high=MAX_WAIT_MS),),
+            ),
+        ]
 
     # --- targets ---------------------------------------------------------------------------------
     async def _list(self, _: Call) -> Any:
@@ -158,12 +277,15 @@ class BackupTargetsApi:
         await self._epoch.barrier()
         self._check_new(name)  # before anything is written to the location
         async with self._opened(location, b"") as agent:
-            keys, is_new = await agent.call(f"{OWNERSHIP}:initialize", {
-                "passphrase": body["passphrase"], "take_over": body.get("take_over", False), **self._identity()},
-                background=False)
+            keys, is_new = await agent.call(
+                f"{OWNERSHIP}:initialize",
+                {"passphrase": body["passphrase"], "take_over": body.get("take_over", False), **self._identity()},
+                background=False,
+            )
         self._check_unused(name, keys)
-        await self._epoch.value(BackupTargetSet(name, 0, settings.encode(),
-                                                await self._access.seal(name, location, keys), True, call.actor))
+        await self._epoch.value(
+            BackupTargetSet(name, 0, settings.encode(), await self._access.seal(name, location, keys), True, call.actor)
+        )
         return {**await self._shown(self._access.require(name)), "is_new": is_new}
 
     def _check_new(self, name: str) -> None:
@@ -185,8 +307,11 @@ class BackupTargetsApi:
             except RaftmftError:
                 continue
             if is_same and target.name != name:
-                raise Rejected(Code.EXISTS, f"the backup target {target.name} already uses this repository, or the one "
-                                            "that it was copied from; use that target, or an empty location")
+                raise Rejected(
+                    Code.EXISTS,
+                    f"the backup target {target.name} already uses this repository, or the one "
+                    "that it was copied from; use that target, or an empty location",
+                )
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -203,10 +328,14 @@ class BackupTargetsApi:
             raise BadRequest("options and credentials belong to a location; give the location too")
         if take_over:
             async with self._opened(*self._access.unseal(replace(target, settings=settings, sealed=sealed))) as agent:
-                await agent.call(CLAIM, {"name": target.name, "predecessor": "", "take_over": True, **self._identity()},
-                                 background=False)
-        await self._epoch.value(BackupTargetSet(target.name, target.version, settings.encode(), sealed, take_over,
-                                                call.actor))
+                await agent.call(
+                    CLAIM,
+                    {"name": target.name, "predecessor": "", "take_over": True, **self._identity()},
+                    background=False,
+                )
+        await self._epoch.value(
+            BackupTargetSet(target.name, target.version, settings.encode(), sealed, take_over, call.actor)
+        )
         return await self._shown(self._access.require(target.name))
 
     async def _change_passphrase(self, call: Call) -> Any:
@@ -222,17 +351,27 @@ class BackupTargetsApi:
             await self._epoch.value(BackupPassphraseChange(target.name, target.version, actor=call.actor))
 
         async with self._opened(location, keys) as agent:
-            keys, keeps_versions = await agent.call(f"{OWNERSHIP}:change_passphrase", {
-                "old": old, "new": new, "name": target.name, "predecessor": target.owner, **self._identity()},
-                {"begin": begin}, background=False)
+            keys, keeps_versions = await agent.call(
+                f"{OWNERSHIP}:change_passphrase",
+                {"old": old, "new": new, "name": target.name, "predecessor": target.owner, **self._identity()},
+                {"begin": begin},
+                background=False,
+            )
         sealed = await self._access.seal(target.name, location, keys)
         try:
             await self._epoch.value(BackupPassphraseChange(target.name, target.version, sealed, call.actor))
         except Rejected as error:
-            raise Rejected(Code.CONFLICT, f"{location} has the new passphrase, but the cluster has not recorded that: "
-                                          f"{error}") from None
-        warnings = [f"{location} keeps versions, so the old passphrase still opens an earlier version of config and "
-                    "config.copy; delete those versions in the bucket"] if keeps_versions else []
+            raise Rejected(
+                Code.CONFLICT, f"{location} has the new passphrase, but the cluster has not recorded that: {error}"
+            ) from None
+        warnings = (
+            [
+                f"{location} keeps versions, so the old passphrase still opens an earlier version of config and "
+                "config.copy; delete those versions in the bucket"
+            ]
+            if keeps_versions
+            else []
+        )
         return {"name": target.name, "location": location.url, "warnings": warnings}
 
     async def _remove(self, call: Call) -> Any:
@@ -245,10 +384,16 @@ class BackupTargetsApi:
         await self._epoch.barrier()
         target = self._access.require(call.path["name"])
         async with self._opened(*self._access.unseal(target)) as agent:
-            return await agent.call(f"{SNAPSHOTS}:listing", {
-                "newest": call.query.get("limit", DEFAULT_SNAPSHOTS), "damaged": target.damaged,
-                "cluster_id": self._machine.settings.cluster_id, "ancestors": ancestors_of(self._machine.settings)},
-                background=False)
+            return await agent.call(
+                f"{SNAPSHOTS}:listing",
+                {
+                    "newest": call.query.get("limit", DEFAULT_SNAPSHOTS),
+                    "damaged": target.damaged,
+                    "cluster_id": self._machine.settings.cluster_id,
+                    "ancestors": ancestors_of(self._machine.settings),
+                },
+                background=False,
+            )
 
     def _location(self, body: dict[str, Any]) -> Location:
         options, credentials = body.get("options", {}), body.get("credentials", {})
@@ -279,27 +424,45 @@ class BackupTargetsApi:
                 async with self._access.open_location(location, keys) as agent:
                     yield agent
         except trio.TooSlowError:
-            raise Rejected(Code.CONFLICT, f"{location} did not respond within {TARGET_LIMIT_S:.0f} s; check the "
-                                          "target and the connection to it") from None
+            raise Rejected(
+                Code.CONFLICT,
+                f"{location} did not respond within {TARGET_LIMIT_S:.0f} s; check the target and the connection to it",
+            ) from None
         except RaftmftError as error:
             raise Rejected(Code.CONFLICT, str(error)) from None
 
     async def _shown(self, target: Target) -> dict[str, Any]:
         settings, now = target.settings, now_ms()
         job = next((job for job in self._machine.backups.running() if job.target == target.name), None)
-        good = {"snapshot": target.good_snapshot, "time": iso(target.good_ms),
-                "age_s": max(0, now - target.good_ms) // 1000} if target.good_snapshot else None
+        good = (
+            {
+                "snapshot": target.good_snapshot,
+                "time": iso(target.good_ms),
+                "age_s": max(0, now - target.good_ms) // 1000,
+            }
+            if target.good_snapshot
+            else None
+        )
         try:
             next_ms = schedules.run_after(settings.schedule, now) if settings.schedule else 0
         except ValueError:
             next_ms = 0
-        return {"name": target.name, "location": settings.location, "options": settings.options,
-                "schedule": settings.schedule, "next_run": iso_or_none(next_ms),
-                "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
-                "append_only": settings.append_only, "bandwidth": settings.bandwidth, "added": iso(target.added_ms),
-                "verify_every_s": settings.verify_every_s,
-                "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None,
-                "storage_warning": storage_warning(target, self._host)}
+        return {
+            "name": target.name,
+            "location": settings.location,
+            "options": settings.options,
+            "schedule": settings.schedule,
+            "next_run": iso_or_none(next_ms),
+            "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
+            "append_only": settings.append_only,
+            "bandwidth": settings.bandwidth,
+            "added": iso(target.added_ms),
+            "verify_every_s": settings.verify_every_s,
+            "last_good": good,
+            "error": target.error,
+            "job": await self._shown_job(job) if job else None,
+            "storage_warning": storage_warning(target, self._host),
+        }
 
     # --- jobs ------------------------------------------------------------------------------------
     async def _begin(self, kind: str, call: Call) -> Any:
@@ -326,17 +489,29 @@ class BackupTargetsApi:
 
     def _require_job(self, number: int) -> Job:
         if (job := self._machine.backups.job(number)) is None:
-            raise Rejected(Code.NOT_FOUND, f"there is no backup job {number}, or its target has been removed; see "
-                                           "raftmft backup jobs")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"there is no backup job {number}, or its target has been removed; see raftmft backup jobs",
+            )
         return job
 
     async def _shown_job(self, job: Job, *, with_progress: bool = True) -> dict[str, Any]:
         row = self._machine.members.get(job.member)
         progress = await self._service.progress_of(job) if with_progress and job.state == RUNNING else None
-        return {"id": job.id, "target": job.target, "kind": job.kind, "state": job.state, "actor": job.actor,
-                "member": row.name if row else job.member, "attempt": job.attempt, "began": iso(job.began_ms),
-                "ended": iso(job.ended_ms) if job.is_over else None, "error": job.error, "result": job.result,
-                "progress": progress}
+        return {
+            "id": job.id,
+            "target": job.target,
+            "kind": job.kind,
+            "state": job.state,
+            "actor": job.actor,
+            "member": row.name if row else job.member,
+            "attempt": job.attempt,
+            "began": iso(job.began_ms),
+            "ended": iso(job.ended_ms) if job.is_over else None,
+            "error": job.error,
+            "result": job.result,
+            "progress": progress,
+        }
 
 
 def _check_new_passphrase(old: str, new: str) -> None:
@@ -346,8 +521,10 @@ def _check_new_passphrase(old: str, new: str) -> None:
     except ConfigError:
         is_readable = False
     if not is_readable or len(new) < LEAST_PASSPHRASE_CHARS:
-        raise BadRequest(f"the new passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters and fewer than "
-                         f"{MAX_PASSPHRASE_BYTES} bytes, without a line ending or a byte order mark")
+        raise BadRequest(
+            f"the new passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters and fewer than "
+            f"{MAX_PASSPHRASE_BYTES} bytes, without a line ending or a byte order mark"
+        )
     if password_of(old) == password_of(new):
         raise BadRequest("the new passphrase is the same as the current one; choose another")
 
@@ -361,10 +538,14 @@ def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> Targ
         raise BadRequest(f"schedule: {error}") from None
     with validating():
         schedules.check_level(schedule, level)
-    settings = replace(settings, schedule=schedule, keep={name: count for name, count in counts.items() if count},
-                       append_only=body.get("append_only", settings.append_only),
-                       bandwidth=body.get("bandwidth", settings.bandwidth),
-                       verify_every_s=body.get("verify_every_s", settings.verify_every_s))
+    settings = replace(
+        settings,
+        schedule=schedule,
+        keep={name: count for name, count in counts.items() if count},
+        append_only=body.get("append_only", settings.append_only),
+        bandwidth=body.get("bandwidth", settings.bandwidth),
+        verify_every_s=body.get("verify_every_s", settings.verify_every_s),
+    )
     if settings.verify_every_s and level < levels.RELEASE_0_4:
         raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
     if 0 < settings.bandwidth < MIN_BANDWIDTH:

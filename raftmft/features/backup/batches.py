@@ -43,8 +43,9 @@ def divide(chunks: int, size: int, available: int, bandwidth: int) -> Division:
     streams = max(1, bandwidth // MIN_STREAM_BYTES_S)
     members = min(members, streams)
     at_once, bytes_per_s = min(BATCHES_AT_ONCE, streams // members), bandwidth // members
-    return Division(members, at_once, min(BATCH_BYTES, max(MIN_BATCH_BYTES, BATCH_S * bytes_per_s // at_once)),
-                    bytes_per_s)
+    return Division(
+        members, at_once, min(BATCH_BYTES, max(MIN_BATCH_BYTES, BATCH_S * bytes_per_s // at_once)), bytes_per_s
+    )
 
 
 class Chunk(NamedTuple):
@@ -61,8 +62,13 @@ class BatchQueue:
     `read_page(after, limit)` returns the id and size of the next chunks, and `owners` returns a chunk's owners.
     """
 
-    def __init__(self, members: Iterable[str], read_page: Callable[[int, int], Awaitable[Sequence[tuple[bytes, int]]]],
-                 owners: Callable[[bytes], Collection[str]], batch_bytes: int) -> None:
+    def __init__(
+        self,
+        members: Iterable[str],
+        read_page: Callable[[int, int], Awaitable[Sequence[tuple[bytes, int]]]],
+        owners: Callable[[bytes], Collection[str]],
+        batch_bytes: int,
+    ) -> None:
         self._batch_bytes = batch_bytes
         self.members, self._read_page, self._owners = set(members), read_page, owners
         self._waiting: list[Chunk] = []

@@ -28,5 +28,11 @@ def pause_findings(machine: Machine) -> list[Finding]:
     """Returns a warning if the cluster is paused."""
     if (pause := machine.pause.current()) is None:
         return []
-    return [Finding("paused", WARNING, f"since the restore at {time_text(pause.since_ms)}, {EFFECTS}",
-                    f"check what resuming will do with {COMMAND} --dry-run, and then run {COMMAND}")]
+    return [
+        Finding(
+            "paused",
+            WARNING,
+            f"since the restore at {time_text(pause.since_ms)}, {EFFECTS}",
+            f"check what resuming will do with {COMMAND} --dry-run, and then run {COMMAND}",
+        )
+    ]

@@ -82,8 +82,15 @@ class StorageNode(Node, Protocol):
 class BackupFeature(Feature):
     """The `restore-` tasks copy the content of a restored cluster from its backup, and are idle otherwise."""
 
-    omissions = (Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
-                          "add them with raftmft backup target add, which needs their passphrases", FULL_BACKUPS),)
+    omissions = (
+        Omission(
+            "backup_targets",
+            "backup targets",
+            "SELECT name FROM backup_targets",
+            "add them with raftmft backup target add, which needs their passphrases",
+            FULL_BACKUPS,
+        ),
+    )
     gauges = metrics.GAUGES
     labeled = Labeled("target", metrics.TARGET_GAUGES, metrics.TARGET_COUNTERS)
     _node: StorageNode
@@ -93,43 +100,100 @@ class BackupFeature(Feature):
         machine, epoch, view = self._machine, node.epoch, node.view
         access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
         uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher, node.failover)
-        losses = LossCheck(node.presence, lambda ids: files_of(ids, node.state, node.fetcher.read,
-                                                               node.reference_counts))
-        self._service = BackupService(node, RunServices(node.me, machine, epoch, node.driver, view, node.keys,
-                                                        node.in_use, uploader, node.snapshotter, node.checkpointer,
-                                                        node.settings, losses), access)
-        self._copier = Copier(node.me, node.state, view, node.restore_source, node.storage, node.fetcher,
-                              node.repair_mark, is_here=node.logged.is_here, copies=node.copies_on_any,
-                              has_space=node.space.has_space, recheck=node.repairer.check_all)
-        self._restore = RestoreService(node.me, node.state, epoch, node.links, view, node.restore_source, self._copier,
-                                       node.space.takes, lambda ids: files_of(ids, node.state, node.fetcher.read))
-        sources = BackupSources(machine, access, ChunkImport(
-            node.me, machine, epoch, node.fetcher, node.coverage, node.in_use, node.locator,
-            lambda: [member.id for member in view.members() if view.alive(member.id)], node.vault.content_keys))
+        losses = LossCheck(
+            node.presence, lambda ids: files_of(ids, node.state, node.fetcher.read, node.reference_counts)
+        )
+        self._service = BackupService(
+            node,
+            RunServices(
+                node.me,
+                machine,
+                epoch,
+                node.driver,
+                view,
+                node.keys,
+                node.in_use,
+                uploader,
+                node.snapshotter,
+                node.checkpointer,
+                node.settings,
+                losses,
+            ),
+            access,
+        )
+        self._copier = Copier(
+            node.me,
+            node.state,
+            view,
+            node.restore_source,
+            node.storage,
+            node.fetcher,
+            node.repair_mark,
+            is_here=node.logged.is_here,
+            copies=node.copies_on_any,
+            has_space=node.space.has_space,
+            recheck=node.repairer.check_all,
+        )
+        self._restore = RestoreService(
+            node.me,
+            node.state,
+            epoch,
+            node.links,
+            view,
+            node.restore_source,
+            self._copier,
+            node.space.takes,
+            lambda ids: files_of(ids, node.state, node.fetcher.read),
+        )
+        sources = BackupSources(
+            machine,
+            access,
+            ChunkImport(
+                node.me,
+                machine,
+                epoch,
+                node.fetcher,
+                node.coverage,
+                node.in_use,
+                node.locator,
+                lambda: [member.id for member in view.members() if view.alive(member.id)],
+                node.vault.content_keys,
+            ),
+        )
         node.features.get(RetentionFeature).restores.open_backup = sources.open
         self._recreation = Recreation(node.state, epoch, node.vault, sources.open_tree)
 
     def tasks(self) -> list[Task]:
         node, source = self._node, self._node.restore_source
-        return [*self._service.tasks(), Task("restore-source", lambda: source.run(self._service.access, node.vault)),
-                Task("restore-copy", self._copier.run), Task("restore-progress", self._restore.run),
-                Task("restore-read-ahead", ReadAhead(node.fetcher, node.logged.is_here, lambda: source.is_active).run)]
+        return [
+            *self._service.tasks(),
+            Task("restore-source", lambda: source.run(self._service.access, node.vault)),
+            Task("restore-copy", self._copier.run),
+            Task("restore-progress", self._restore.run),
+            Task("restore-read-ahead", ReadAhead(node.fetcher, node.logged.is_here, lambda: source.is_active).run),
+        ]
 
     def lacks_share(self) -> bool:
         """Returns whether this member is still copying its share of a restored cluster's content."""
         return self._node.restore_source.is_active and not self._copier.share.is_done
 
     async def find_expiries(self, search: ExpirySearch) -> None:
-        await search.read_certificates("backup-target", "backup target set", "SELECT name, json_extract(settings, "
-                                       "'$.options.ca') FROM backup_targets", level=FULL_BACKUPS)
+        await search.read_certificates(
+            "backup-target",
+            "backup target set",
+            "SELECT name, json_extract(settings, '$.options.ca') FROM backup_targets",
+            level=FULL_BACKUPS,
+        )
 
     def operations(self) -> list[Operation]:
         node = self._node
         state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
-        return [*RecreationApi(self._recreation).operations(),
-                *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),
-                *BackupTargetsApi(self._machine, epoch, self._service, node.settings.name).operations(),
-                *RestoreApi(state, epoch, self._service.access).operations()]
+        return [
+            *RecreationApi(self._recreation).operations(),
+            *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),
+            *BackupTargetsApi(self._machine, epoch, self._service, node.settings.name).operations(),
+            *RestoreApi(state, epoch, self._service.access).operations(),
+        ]
 
     def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
         status["backups"] = describe_targets(self._machine, now_ms)
@@ -172,7 +236,9 @@ class BackupFeature(Feature):
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
         impact.lines += [f"At the restore: {line}" for line in machine.restore.differences()]
-        impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster "
-                            "will write to it and prune it, and the old cluster will be refused. Any snapshots that "
-                            "are newer than the restored state are kept until you remove them."
-                            for target in machine.backups.targets()]
+        impact.warnings += [
+            f"Takes over the backup target {target.name} ({target.settings.location}): this cluster "
+            "will write to it and prune it, and the old cluster will be refused. Any snapshots that "
+            "are newer than the restored state are kept until you remove them."
+            for target in machine.backups.targets()
+        ]

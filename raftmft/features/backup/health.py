@@ -30,11 +30,21 @@ FIRST_BACKUP_MS = 24 * 3_600_000
 MIN_BACKLOG_S = 24 * 3600
 """The verification of content is a problem once it is a whole period behind, and at least this much."""
 TARGET_HEALTH = {
-    "name": str, "schedule": str, "last_good": (str, None), "last_good_snapshot": (str, None),
-    "age_seconds": (int, None), "overdue": bool, "failures": int, "damaged_snapshots": int, "error": str,
-    "verify_every_s": int, "verification_backlog_s": int,
-    "running": ({"id": int, "kind": str, "member": str, "since": str}, None), "warnings": [str],
-    "storage_warning": str}
+    "name": str,
+    "schedule": str,
+    "last_good": (str, None),
+    "last_good_snapshot": (str, None),
+    "age_seconds": (int, None),
+    "overdue": bool,
+    "failures": int,
+    "damaged_snapshots": int,
+    "error": str,
+    "verify_every_s": int,
+    "verification_backlog_s": int,
+    "running": ({"id": int, "kind": str, "member": str, "since": str}, None),
+    "warnings": [str],
+    "storage_warning": str,
+}
 _JOB_NAMES = {RUN: "backup", VERIFY: "verification", PRUNE: "prune"}
 
 
@@ -100,36 +110,65 @@ def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
         member = machine.members.get(job.member)
         running = {"id": job.id, "kind": job.kind, "member": member.name if member else "", "since": iso(job.began_ms)}
     return {
-        "name": target.name, "schedule": target.settings.schedule,
+        "name": target.name,
+        "schedule": target.settings.schedule,
         "last_good": iso_or_none(target.good_ms),
-        "last_good_snapshot": target.good_snapshot or None, "age_seconds": health.age_s,
-        "overdue": health.has(OVERDUE), "failures": target.failures, "damaged_snapshots": len(target.damaged),
-        "verify_every_s": target.settings.verify_every_s, "verification_backlog_s": backlog_s(target),
-        "error": target.error, "running": running, "warnings": [problem.text for problem in health.problems]}
+        "last_good_snapshot": target.good_snapshot or None,
+        "age_seconds": health.age_s,
+        "overdue": health.has(OVERDUE),
+        "failures": target.failures,
+        "damaged_snapshots": len(target.damaged),
+        "verify_every_s": target.settings.verify_every_s,
+        "verification_backlog_s": backlog_s(target),
+        "error": target.error,
+        "running": running,
+        "warnings": [problem.text for problem in health.problems],
+    }
 
 
 def _failures(target: Target) -> list[Problem]:
     name = target.name
-    problems = [Problem(kind, f"the last {_JOB_NAMES[kind]} of target {name} failed: {error}",
-                        f"after fixing that, run raftmft backup {kind} {name}")
-                for kind, error in target.errors.items() if not (kind == VERIFY and target.damaged)]
+    problems = [
+        Problem(
+            kind,
+            f"the last {_JOB_NAMES[kind]} of target {name} failed: {error}",
+            f"after fixing that, run raftmft backup {kind} {name}",
+        )
+        for kind, error in target.errors.items()
+        if not (kind == VERIFY and target.damaged)
+    ]
     if target.damaged:
-        problems.append(Problem(DAMAGED, f"target {name} has {counted(len(target.damaged), 'damaged snapshot')}",
-                                f"run raftmft backup run {name}, which repairs what it can, and remove the rest with "
-                                f"raftmft backup prune {name} --forget"))
+        problems.append(
+            Problem(
+                DAMAGED,
+                f"target {name} has {counted(len(target.damaged), 'damaged snapshot')}",
+                f"run raftmft backup run {name}, which repairs what it can, and remove the rest with "
+                f"raftmft backup prune {name} --forget",
+            )
+        )
     if backlog_s(target) >= max(target.settings.verify_every_s, MIN_BACKLOG_S):
-        problems.append(Problem(
-            UNVERIFIED, f"the verification of content on target {name} is {age_text(backlog_s(target))} behind",
-            f"see the warnings in raftmft backup jobs {name} -o json, or give it a longer --verify-every"))
+        problems.append(
+            Problem(
+                UNVERIFIED,
+                f"the verification of content on target {name} is {age_text(backlog_s(target))} behind",
+                f"see the warnings in raftmft backup jobs {name} -o json, or give it a longer --verify-every",
+            )
+        )
     return problems
 
 
 def _overdue(target: Target, age_s: int | None, job: Job | None) -> Problem:
     name = target.name
-    found = (f"target {name} has no good backup" if age_s is None else
-             f"the backup to target {name} is overdue: the last good one is {age_text(age_s)} old")
-    advice = (f"run raftmft backup run {name}" if job is None else
-              f"a {_JOB_NAMES[job.kind]} is in progress; see raftmft backup jobs {name}")
+    found = (
+        f"target {name} has no good backup"
+        if age_s is None
+        else f"the backup to target {name} is overdue: the last good one is {age_text(age_s)} old"
+    )
+    advice = (
+        f"run raftmft backup run {name}"
+        if job is None
+        else f"a {_JOB_NAMES[job.kind]} is in progress; see raftmft backup jobs {name}"
+    )
     return Problem(OVERDUE, found, advice)
 
 

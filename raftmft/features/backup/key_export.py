@@ -22,9 +22,12 @@ _UNRECORDED = "the cluster key has been rotated, so a key export from before the
 def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, Any]:
     """Returns a document of the form KEY_EXPORT. `warning` is empty unless the operator has to act."""
     finding, made_ms = key_export_finding(settings, has_good_backup), exported_ms(settings)
-    return {"state": export_state(settings), "made": iso_or_none(made_ms),
-            "rotation_due": bool(settings.owes_rotation),
-            "warning": f"{finding.found} ({finding.advice})" if finding.verdict != OK else ""}
+    return {
+        "state": export_state(settings),
+        "made": iso_or_none(made_ms),
+        "rotation_due": bool(settings.owes_rotation),
+        "warning": f"{finding.found} ({finding.advice})" if finding.verdict != OK else "",
+    }
 
 
 def key_export_finding(settings: Settings, has_good_backup: bool) -> Finding:

@@ -31,5 +31,5 @@ class LossCheck:
                 return None
         except ContentUnreachable:
             return None
-        samples = ids[::-(-len(ids) // MAX_EXAMPLES)]
+        samples = ids[:: -(-len(ids) // MAX_EXAMPLES)]
         return sorted({clipped(text, MAX_EXAMPLE_CHARS) for text in (await self.describe(samples)).values()})

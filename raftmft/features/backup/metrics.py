@@ -12,8 +12,7 @@ from raftmft.node.host.clock import now_ms
 
 GAUGES = {
     "backup_targets": "Number of backup targets of the cluster",
-    "key_export_outdated":
-        "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
+    "key_export_outdated": "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
     "restore_progress_ratio": "Share of the content that a restored cluster has copied from its backup; otherwise 1",
     "restore_failing": "1 if a restored cluster cannot copy content from its backup; see raftmft status",
 }
@@ -36,16 +35,22 @@ def measure(status: Mapping[str, Any]) -> dict[str, float]:
         "backup_targets": len(status["backups"]),
         "key_export_outdated": export["state"] == OUTDATED and bool(export["warning"]),
         "restore_progress_ratio": restore["percent"] / 100 if restore else 1,
-        "restore_failing": bool(restore and restore["error"])}
+        "restore_failing": bool(restore and restore["error"]),
+    }
 
 
 def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
     """Returns the values of the metrics that each backup target has, by the target's name."""
     return {
         health.target.name: {
-            "backup_last_good_timestamp_seconds": health.target.good_ms / 1000, "backup_overdue": health.has(OVERDUE),
-            "backup_failing": bool(health.target.errors), "backup_damaged_snapshots": len(health.target.damaged),
+            "backup_last_good_timestamp_seconds": health.target.good_ms / 1000,
+            "backup_overdue": health.has(OVERDUE),
+            "backup_failing": bool(health.target.errors),
+            "backup_damaged_snapshots": len(health.target.damaged),
             "backup_verification_period_seconds": health.target.settings.verify_every_s,
             "backup_verification_backlog_seconds": backlog_s(health.target),
-            "backup_running": health.job is not None, "backup_failures": health.target.failures}
-        for health in health_of(machine, now_ms())}
+            "backup_running": health.job is not None,
+            "backup_failures": health.target.failures,
+        }
+        for health in health_of(machine, now_ms())
+    }

@@ -111,8 +111,12 @@ class BackupRun:
             clock_ms = node.machine.stamp_ms
             term, callbacks = node.driver.status().term, {"chunk": node.uploader.chunk}
             async with node.snapshotter.pinned() as image:  # Other work waits for the pin, hence the normal priority.
-                damaged = await agent.call(f"{PLANNING}:read_state", {
-                    "path": str(image.path), "block_ids": image.sums, "term": term}, callbacks, background=False)
+                damaged = await agent.call(
+                    f"{PLANNING}:read_state",
+                    {"path": str(image.path), "block_ids": image.sums, "term": term},
+                    callbacks,
+                    background=False,
+                )
             if damaged:
                 node.checkpointer.suspect(damaged)
                 if is_last:
@@ -126,10 +130,18 @@ class BackupRun:
             if plan["chunks"]:
                 await self._send_all(plan["chunks"], plan["bytes"])
         self._progress.begin("saving the snapshot")
-        saved: dict[str, Any] | None = await agent.call(f"{PLANNING}:commit", {
-            "cluster_key": key, "missing": self._missing, "is_last_try": is_last, "clock_ms": clock_ms,
-            "bytes_per_s": self._target.settings.bandwidth, "host": node.settings.for_clients},
-            {"found": self._upkeep.found, "lost": node.losses.confirm})
+        saved: dict[str, Any] | None = await agent.call(
+            f"{PLANNING}:commit",
+            {
+                "cluster_key": key,
+                "missing": self._missing,
+                "is_last_try": is_last,
+                "clock_ms": clock_ms,
+                "bytes_per_s": self._target.settings.bandwidth,
+                "host": node.settings.for_clients,
+            },
+            {"found": self._upkeep.found, "lost": node.losses.confirm},
+        )
         return saved
 
     async def _needed(self, keys: set[int]) -> set[int]:
@@ -139,8 +151,9 @@ class BackupRun:
             await planned.wait()
         if not planned.is_set():
             return keys
-        found = await self._agent.call(f"{PLANNING}:needed", {
-            "prefixes": [key.to_bytes(KEY_SIZE, "little") for key in keys]}, background=False)
+        found = await self._agent.call(
+            f"{PLANNING}:needed", {"prefixes": [key.to_bytes(KEY_SIZE, "little") for key in keys]}, background=False
+        )
         return set(map(key_of, found)) if planned is self._planned else keys
 
     async def _send_all(self, chunks: int, size: int) -> None:
@@ -149,15 +162,20 @@ class BackupRun:
         everyone = frozenset(member.id for member in storing)
         available = [node.me, *sorted(member for member in everyone - {node.me} if node.view.is_here(member))]
         division = divide(chunks, size, len(available), self._target.settings.bandwidth)
-        members = available[:division.members]
+        members = available[: division.members]
 
         async def read_page(after: int, limit: int) -> Sequence[tuple[bytes, int]]:
-            page: list[tuple[bytes, int]] = await self._agent.call(f"{PLANNING}:page", {"after": after, "limit": limit},
-                                                                   background=False)
+            page: list[tuple[bytes, int]] = await self._agent.call(
+                f"{PLANNING}:page", {"after": after, "limit": limit}, background=False
+            )
             return page
 
-        queue = BatchQueue(members, read_page, lambda chunk_id: everyone if len(storing) <= replicas else
-                           placement.owners(chunk_id, storing, replicas), division.batch_bytes)
+        queue = BatchQueue(
+            members,
+            read_page,
+            lambda chunk_id: everyone if len(storing) <= replicas else placement.owners(chunk_id, storing, replicas),
+            division.batch_bytes,
+        )
         with first_error():
             async with trio.open_nursery() as nursery:
                 for member in members:
@@ -200,15 +218,21 @@ class BackupRun:
         self._sent_bytes[self._name(member)] += written
         self._missing += missing
         if len(self._missing) > MAX_MISSING_CHUNKS:
-            raise RaftmftError(f"more than {MAX_MISSING_CHUNKS} chunks are not available from any member; see raftmft "
-                               "status")
+            raise RaftmftError(
+                f"more than {MAX_MISSING_CHUNKS} chunks are not available from any member; see raftmft status"
+            )
         return True
 
     def _note_drop_out(self, member: str, reason: str) -> None:
         if (name := self._name(member)) not in self._dropped_out:
             self._dropped_out[name] = clipped(reason.replace(member, name))
-            log.warning("%s has dropped out of the backup to %s, and the others send its share: %s", name,
-                        self._target.name, self._dropped_out[name], extra=fields(member=member))
+            log.warning(
+                "%s has dropped out of the backup to %s, and the others send its share: %s",
+                name,
+                self._target.name,
+                self._dropped_out[name],
+                extra=fields(member=member),
+            )
 
     def _name(self, member: str) -> str:
         return row.name if (row := self._node.view.member(member)) is not None else member
@@ -218,11 +242,21 @@ class BackupRun:
         warnings = [f"{name} did not send its share: {why}" for name, why in self._dropped_out.items()]
         if loss := saved.pop("loss"):
             warnings.append(f"{loss}; see raftmft file list --damaged")
-        result = {**saved, "sent_chunks": self._sent_chunks, "sent_bytes": sent_bytes, "members": self._sent_bytes,
-                  "warnings": warnings}
+        result = {
+            **saved,
+            "sent_chunks": self._sent_chunks,
+            "sent_bytes": sent_bytes,
+            "members": self._sent_bytes,
+            "warnings": warnings,
+        }
         if missing := saved["missing_chunks"]:
-            return JobResult(f"snapshot {saved['snapshot']} is incomplete, because no member could supply "
-                             f"{counted(missing, 'chunk')}; see raftmft file list --damaged", result=result)
-        summary = (f"snapshot {saved['snapshot']} as of entry {saved['index']}, {counted(saved['files'], 'file')}, "
-                   f"{size_text(saved['file_bytes'])}; sent {size_text(sent_bytes)}{loss and '; '}{loss}")
+            return JobResult(
+                f"snapshot {saved['snapshot']} is incomplete, because no member could supply "
+                f"{counted(missing, 'chunk')}; see raftmft file list --damaged",
+                result=result,
+            )
+        summary = (
+            f"snapshot {saved['snapshot']} as of entry {saved['index']}, {counted(saved['files'], 'file')}, "
+            f"{size_text(saved['file_bytes'])}; sent {size_text(sent_bytes)}{loss and '; '}{loss}"
+        )
         return JobResult("", summary, result, saved["snapshot"], saved["time_ms"])

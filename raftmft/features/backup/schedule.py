@@ -58,8 +58,14 @@ class BackupScheduler:
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [Task("backup-schedules", lambda: self.begin_due(self._driver.cluster_time_ms()), every(LOOK_EVERY_S),
-                     leader_only=True)]
+        return [
+            Task(
+                "backup-schedules",
+                lambda: self.begin_due(self._driver.cluster_time_ms()),
+                every(LOOK_EVERY_S),
+                leader_only=True,
+            )
+        ]
 
     def coordinator(self, target: str) -> str:
         """Chooses the member for a job: preferably the previous one, whose cache is current. Raises RaftmftError."""
@@ -82,5 +88,6 @@ class BackupScheduler:
                 continue
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job
-                await self._epoch.execute(BackupBegin(target.name, kind, self.coordinator(target.name),
-                                                      _ARGUMENTS[kind], due_ms))
+                await self._epoch.execute(
+                    BackupBegin(target.name, kind, self.coordinator(target.name), _ARGUMENTS[kind], due_ms)
+                )

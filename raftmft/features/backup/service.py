@@ -30,8 +30,14 @@ log = logging.getLogger(__name__)
 CLAIM = "raftmft.features.backup.tasks.ownership:claim"
 MAX_INTERRUPTIONS = 100
 """A first backup can take days, and continues where it was interrupted."""
-_COMMANDS = (commands.BackupBegin, commands.BackupAssign, commands.BackupEnd, commands.BackupCancel,
-             commands.BackupTargetSet, commands.BackupTargetRemove)
+_COMMANDS = (
+    commands.BackupBegin,
+    commands.BackupAssign,
+    commands.BackupEnd,
+    commands.BackupCancel,
+    commands.BackupTargetSet,
+    commands.BackupTargetRemove,
+)
 
 
 class BackupService:
@@ -42,17 +48,31 @@ class BackupService:
         self._failover = node.failover
         node.failover.checks[SERVICE] = partial(access.check, node.failover)
         self.scheduler = BackupScheduler(services.machine, services.epoch, services.driver, services.view)
-        self.jobs = JobRunner(JobKind(
-            name="backup", noun="job", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
-            assignments=lambda: [Assignment(job.id, job.attempt, job.member, job.epoch)
-                                 for job in self._machine.backups.running()],
-            reassign=self._reassign, fail=lambda one, error: BackupEnd(one.job, one.attempt, error),
-            max_interruptions=MAX_INTERRUPTIONS), node)
+        self.jobs = JobRunner(
+            JobKind(
+                name="backup",
+                noun="job",
+                commands=_COMMANDS,
+                new_progress=Progress,
+                begin=self._begin,
+                assignments=lambda: [
+                    Assignment(job.id, job.attempt, job.member, job.epoch) for job in self._machine.backups.running()
+                ],
+                reassign=self._reassign,
+                fail=lambda one, error: BackupEnd(one.job, one.attempt, error),
+                max_interruptions=MAX_INTERRUPTIONS,
+            ),
+            node,
+        )
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [*self.jobs.tasks(), *self.scheduler.tasks(), Task("backup-uploads", self._services.uploader.run),
-                Task("backup-cleanup", self._clean_up)]
+        return [
+            *self.jobs.tasks(),
+            *self.scheduler.tasks(),
+            Task("backup-uploads", self._services.uploader.run),
+            Task("backup-cleanup", self._clean_up),
+        ]
 
     async def progress_of(self, job: Job) -> dict[str, Any] | None:
         """Returns the fields of a running job's Progress, or None if its member does not report any."""
@@ -81,8 +101,9 @@ class BackupService:
 class _Attempt:
     """A backup, verification or prune on this member."""
 
-    def __init__(self, services: RunServices, access: TargetAccess, failover: Failover, job: Job,
-                 progress: Progress) -> None:
+    def __init__(
+        self, services: RunServices, access: TargetAccess, failover: Failover, job: Job, progress: Progress
+    ) -> None:
         self._node, self._machine, self._access = services, services.machine, access
         self._job, self._progress, self._result = job, progress, JobResult()
         self._failover, self._has_reached = failover, False
@@ -100,8 +121,9 @@ class _Attempt:
             self._has_reached = True
             await self._failover.succeeded(service_of(target.name))
             if job.kind == VERIFY:
-                return await maintenance.verify(self._machine, target, agent, progress,
-                                                job.arguments.get("read_percent", 0))
+                return await maintenance.verify(
+                    self._machine, target, agent, progress, job.arguments.get("read_percent", 0)
+                )
             await self._claim(target, agent)
             if job.kind == PRUNE:
                 return await maintenance.prune(self._machine, self._node.epoch, job, target, agent, progress)
@@ -109,8 +131,15 @@ class _Attempt:
 
     async def _claim(self, target: Target, agent: Agent) -> None:
         settings = self._machine.settings
-        await agent.call(CLAIM, {"name": target.name, "cluster": settings.cluster, "cluster_id": settings.cluster_id,
-                                 "predecessor": target.owner})
+        await agent.call(
+            CLAIM,
+            {
+                "name": target.name,
+                "cluster": settings.cluster,
+                "cluster_id": settings.cluster_id,
+                "predecessor": target.owner,
+            },
+        )
         if target.owner != settings.cluster_id:
             await self._node.epoch.value(BackupClaimed(target.name))
 
@@ -126,8 +155,16 @@ class _Attempt:
             log.error("%s failed: %s", _title(job), result.error, extra=fields(index=job.id))
         else:
             log.info("%s succeeded: %s", _title(job), result.summary, extra=fields(index=job.id))
-        return BackupEnd(job.id, job.attempt, result.error, result.summary, json.dumps(result.result),
-                         result.good_snapshot, result.good_ms, result.damaged)
+        return BackupEnd(
+            job.id,
+            job.attempt,
+            result.error,
+            result.summary,
+            json.dumps(result.result),
+            result.good_snapshot,
+            result.good_ms,
+            result.damaged,
+        )
 
 
 def _title(job: Job) -> str:

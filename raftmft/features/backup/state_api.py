@@ -41,8 +41,18 @@ log = logging.getLogger(__name__)
 
 MAX_OPEN_BACKUPS = 2
 """The number of backups that can be fetched at the same time."""
-BACKUP = {"cluster": str, "cluster_id": str, "index": int, "time": str, "root": str, "bytes": int, "blocks": int,
-          "header": str, "audit_missing": int, "key_export_warning": str}
+BACKUP = {
+    "cluster": str,
+    "cluster_id": str,
+    "index": int,
+    "time": str,
+    "root": str,
+    "bytes": int,
+    "blocks": int,
+    "header": str,
+    "audit_missing": int,
+    "key_export_warning": str,
+}
 _Key = tuple[str, str]
 """The caller's name and the backup's root."""
 
@@ -58,8 +68,14 @@ class _OpenBackup:
 class BackupsApi:
     """The operations behind `raftmft backup create`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, snapshotter: Snapshotter, folder: SnapshotFolder,
-                 reader: AuditReader) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        snapshotter: Snapshotter,
+        folder: SnapshotFolder,
+        reader: AuditReader,
+    ) -> None:
         self._state, self._epoch, self._snapshotter, self._folder = state, epoch, snapshotter, folder
         self._reader = reader
         self._open: dict[_Key, _OpenBackup] = {}
@@ -70,11 +86,25 @@ class BackupsApi:
         number = Field("number", "whole", "the block's number, starting at 0", required=True, high=MAX_BLOCKS)
         incomplete = Field("incomplete_audit", "flag", "omit packed audit records that cannot be read")
         return [
-            Operation("POST", f"{V1}/backups", "Create a backup of the replicated state and return its header",
-                      self._create, BACKUP, ADMIN, deed="backup create", query=(incomplete,)),
-            Operation("GET", f"{V1}/backups/block",
-                      "Fetch one block, in base64, of a backup that the caller has just created on this node",
-                      self._block, {"data": str}, ADMIN, query=(root, number)),
+            Operation(
+                "POST",
+                f"{V1}/backups",
+                "Create a backup of the replicated state and return its header",
+                self._create,
+                BACKUP,
+                ADMIN,
+                deed="backup create",
+                query=(incomplete,),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/backups/block",
+                "Fetch one block, in base64, of a backup that the caller has just created on this node",
+                self._block,
+                {"data": str},
+                ADMIN,
+                query=(root, number),
+            ),
         ]
 
     async def _create(self, call: Call) -> Any:
@@ -98,11 +128,18 @@ class BackupsApi:
         root = digest(header).hex()
         self._keep_open((call.actor, root), _OpenBackup(fd, snapshot, offsets, tuple(blocks)))
         settings = self._state.machine.settings
-        return {"cluster": settings.cluster, "cluster_id": settings.cluster_id, "index": snapshot.index,
-                "time": iso(self._state.machine.now_ms), "root": root, "bytes": snapshot.size_bytes,
-                "blocks": len(snapshot.blocks), "header": base64.b64encode(header).decode(),
-                "audit_missing": sum(pack.records for pack in packs if pack not in blocks),
-                "key_export_warning": backup_file_warning(settings)}
+        return {
+            "cluster": settings.cluster,
+            "cluster_id": settings.cluster_id,
+            "index": snapshot.index,
+            "time": iso(self._state.machine.now_ms),
+            "root": root,
+            "bytes": snapshot.size_bytes,
+            "blocks": len(snapshot.blocks),
+            "header": base64.b64encode(header).decode(),
+            "audit_missing": sum(pack.records for pack in packs if pack not in blocks),
+            "key_export_warning": backup_file_warning(settings),
+        }
 
     async def _record(self, call: Call, index: int, size: int) -> None:
         """Commits the audit record, or raises. Below feature level 3, only the node's log can record the backup."""
@@ -121,9 +158,11 @@ class BackupsApi:
                 blocks[pack] = pack.size, digest(await self._reader.chunk(pack.chunk_id))
             except (RaftmftError, OSError) as error:
                 if not may_lack:
-                    raise RaftmftError(f"the audit records with indexes {pack.first} to {pack.last} cannot be read "
-                                       f"({error}); start a member that stores them, or omit them with "
-                                       "raftmft backup create --incomplete-audit") from None
+                    raise RaftmftError(
+                        f"the audit records with indexes {pack.first} to {pack.last} cannot be read "
+                        f"({error}); start a member that stores them, or omit them with "
+                        "raftmft backup create --incomplete-audit"
+                    ) from None
         return blocks
 
     def _keep_open(self, key: _Key, backup: _OpenBackup) -> None:
@@ -145,9 +184,11 @@ class BackupsApi:
         fd = os.dup(backup.fd)  # another request may close the file meanwhile
         try:
             size = backup.snapshot.blocks[number][0]
-            data = (await trio.to_thread.run_sync(os.pread, fd, size, backup.offsets[number])
-                    if number < len(backup.offsets) else
-                    await self._reader.chunk(backup.packs[number - len(backup.offsets)].chunk_id))
+            data = (
+                await trio.to_thread.run_sync(os.pread, fd, size, backup.offsets[number])
+                if number < len(backup.offsets)
+                else await self._reader.chunk(backup.packs[number - len(backup.offsets)].chunk_id)
+            )
         except OSError as error:
             raise RaftmftError(f"cannot read the backup on this node: {error.strerror or error}") from None
         finally:

@@ -23,9 +23,14 @@ def storage_finding(target: Target, host: str) -> Finding | None:
     """Returns the advisory line of `raftmft doctor`, if there is one. `host` is this member's name."""
     if not (reason := _reason(target.settings.location, time.monotonic() // REFRESH_S)):
         return None
-    return Finding(f"backup {target.name}", WARNING, f"on {host}, the directory of target {target.name} {reason}",
-                   f"mount permanent storage there, or move the repository and run raftmft backup target set "
-                   f"{target.name} --location", is_advisory=True)
+    return Finding(
+        f"backup {target.name}",
+        WARNING,
+        f"on {host}, the directory of target {target.name} {reason}",
+        f"mount permanent storage there, or move the repository and run raftmft backup target set "
+        f"{target.name} --location",
+        is_advisory=True,
+    )
 
 
 def storage_warning(target: Target, host: str) -> str:

@@ -38,8 +38,9 @@ Save = Callable[[], Awaitable[JobResult]]
 class Upkeep:
     """Surrounds the saving of snapshots in one attempt at a run."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, job: Job, target: Target, agent: Agent,
-                 progress: Progress) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, job: Job, target: Target, agent: Agent, progress: Progress
+    ) -> None:
         self._machine, self._epoch, self._job, self._target = machine, epoch, job, target
         self._agent, self._progress = agent, progress
         self._findings: list[str] = []
@@ -78,9 +79,17 @@ class Upkeep:
             if target.settings.schedule and (next_ms := schedules.run_after(target.settings.schedule, now)):
                 limit_s = max(MIN_READING_S, (next_ms - now) / 1000)
         self._progress.begin("verifying content")
-        share = await self._agent.call(f"{UPKEEP}:read_due", {
-            "since_ms": target.verified_ms, "now_ms": now, "period_s": target.settings.verify_every_s,
-            "limit_s": limit_s, "known": target.damaged}, {"found": self.found, "progress": self._progress.report})
+        share = await self._agent.call(
+            f"{UPKEEP}:read_due",
+            {
+                "since_ms": target.verified_ms,
+                "now_ms": now,
+                "period_s": target.settings.verify_every_s,
+                "limit_s": limit_s,
+                "known": target.damaged,
+            },
+            {"found": self.found, "progress": self._progress.report},
+        )
         await self._epoch.value(BackupVerified(self._job.id, self._job.attempt, share["until_ms"]))
         self._read_bytes = share["read_bytes"]
         if share["error"]:
@@ -89,8 +98,12 @@ class Upkeep:
 
     async def _needs_verification(self, result: JobResult) -> bool:
         try:
-            return bool(self._findings or await self._agent.call(f"{UPKEEP}:needs_verification", {
-                "known": self._target.damaged, "is_complete": not result.error}))
+            return bool(
+                self._findings
+                or await self._agent.call(
+                    f"{UPKEEP}:needs_verification", {"known": self._target.damaged, "is_complete": not result.error}
+                )
+            )
         except RaftmftError as error:
             self._warnings.append(f"the older snapshots were not checked, because {error}")
             return False
@@ -109,8 +122,13 @@ class Upkeep:
                 await self._agent.call(f"{UPKEEP}:verified", {"known": damaged, "is_complete": not result.error})
         if result.good_snapshot and own not in damaged:
             return replace(result, damaged=damaged)
-        return replace(result, error=result.error or f"snapshot {own} was saved, but {checked.error}", damaged=damaged,
-                       good_snapshot=checked.good_snapshot, good_ms=checked.good_ms)
+        return replace(
+            result,
+            error=result.error or f"snapshot {own} was saved, but {checked.error}",
+            damaged=damaged,
+            good_snapshot=checked.good_snapshot,
+            good_ms=checked.good_ms,
+        )
 
     async def _saved_again(self, failed: JobResult, save: Save) -> JobResult:
         """Replaces a snapshot in which the verification has found damage."""
@@ -128,11 +146,19 @@ class Upkeep:
         if not result.result:
             return result
         findings = self._findings[:MAX_FINDINGS]
-        repairs = [f"{line.partition('; this affects')[0]}; what the cluster still has was sent again"
-                   for line in findings]
-        details = {**result.result, "read_bytes": self._read_bytes, "damage": findings,
-                   "warnings": [*result.result["warnings"], *repairs, *self._warnings]}
-        summary = (result.summary + f"; verified {size_text(self._read_bytes)}" * bool(self._read_bytes)
-                   + f"; found damage: {''.join(findings[:1])}" * bool(findings)
-                   + f"; {counted(len(result.damaged or ()), 'damaged snapshot')}" * bool(result.damaged))
+        repairs = [
+            f"{line.partition('; this affects')[0]}; what the cluster still has was sent again" for line in findings
+        ]
+        details = {
+            **result.result,
+            "read_bytes": self._read_bytes,
+            "damage": findings,
+            "warnings": [*result.result["warnings"], *repairs, *self._warnings],
+        }
+        summary = (
+            result.summary
+            + f"; verified {size_text(self._read_bytes)}" * bool(self._read_bytes)
+            + f"; found damage: {''.join(findings[:1])}" * bool(findings)
+            + f"; {counted(len(result.damaged or ()), 'damaged snapshot')}" * bool(result.damaged)
+        )
         return replace(result, result=details, summary=summary)

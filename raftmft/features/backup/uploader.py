@@ -30,8 +30,16 @@ _Attempt = tuple[int, int]
 class Uploader:
     """Sends batches through this member's backup process, or asks another member to. `run` must be running."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, links: PeerLinks, access: TargetAccess,
-                 local_chunks: LocalChunks, fetcher: Fetcher, failover: Failover) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        links: PeerLinks,
+        access: TargetAccess,
+        local_chunks: LocalChunks,
+        fetcher: Fetcher,
+        failover: Failover,
+    ) -> None:
         self._machine, self._epoch, self._links, self._access = machine, epoch, links, access
         self._local_chunks, self._fetcher, self._failover = local_chunks, fetcher, failover
         self._nursery: trio.Nursery | None = None
@@ -50,17 +58,23 @@ class Uploader:
     async def send(self, agent: Agent, ids: list[bytes], bytes_per_s: int) -> tuple[int, list[bytes]]:
         """Sends one pack. Returns its size, and the chunks that no member could supply. Raises RaftmftError."""
         places = await self._local_chunks.find_many(ids)
-        chunks = [(chunk_id,) if place is None else (chunk_id, place.segment, place.offset, place.length)
-                  for chunk_id, place in zip(ids, places, strict=True)]
+        chunks = [
+            (chunk_id,) if place is None else (chunk_id, place.segment, place.offset, place.length)
+            for chunk_id, place in zip(ids, places, strict=True)
+        ]
         result = await agent.call(UPLOAD, {"chunks": chunks, "bytes_per_s": bytes_per_s}, {"chunk": self.chunk})
         return result["bytes"], result["missing"]
 
-    async def delegate(self, member: str, attempt: _Attempt, ids: list[bytes], size: int,
-                       bytes_per_s: int) -> tuple[int, list[bytes]]:
+    async def delegate(
+        self, member: str, attempt: _Attempt, ids: list[bytes], size: int, bytes_per_s: int
+    ) -> tuple[int, list[bytes]]:
         """Like `send`, on another member. `size` is the approximate size of the chunks."""
         answer = await self._links.request(
-            member, OPERATION, {"job": attempt[0], "attempt": attempt[1], "ids": b"".join(ids), "rate": bytes_per_s},
-            timeout_s=BATCH_LIMIT_S + (4 * size / bytes_per_s if bytes_per_s else 0))
+            member,
+            OPERATION,
+            {"job": attempt[0], "attempt": attempt[1], "ids": b"".join(ids), "rate": bytes_per_s},
+            timeout_s=BATCH_LIMIT_S + (4 * size / bytes_per_s if bytes_per_s else 0),
+        )
         if not (type(answer) is list and [type(value) for value in answer] == [int, bytes]):
             raise RaftmftError("it sent a malformed answer")
         return answer[0], list(set(split_ids(answer[1])).intersection(ids))
@@ -74,9 +88,17 @@ class Uploader:
 
     async def _asked(self, _: str, args: dict[str, Any]) -> list[Any]:
         job, attempt, ids, rate = (args.get(name) for name in ("job", "attempt", "ids", "rate"))
-        if not (type(job) is int and type(attempt) is int and type(rate) is int and rate >= 0 and type(ids) is bytes
-                and 0 < job < 1 << 62 and 0 < attempt < 1 << 62 and not len(ids) % ID_SIZE
-                and len(ids) <= MAX_BATCH_CHUNKS * ID_SIZE):
+        if not (
+            type(job) is int
+            and type(attempt) is int
+            and type(rate) is int
+            and rate >= 0
+            and type(ids) is bytes
+            and 0 < job < 1 << 62
+            and 0 < attempt < 1 << 62
+            and not len(ids) % ID_SIZE
+            and len(ids) <= MAX_BATCH_CHUNKS * ID_SIZE
+        ):
             raise ValueError(f"a batch consists of a job, an attempt, a rate and at most {MAX_BATCH_CHUNKS} ids")
         try:
             size, missing = await self.send(await self._agent_for((job, attempt)), split_ids(ids), rate)

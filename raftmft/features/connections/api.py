@@ -41,27 +41,54 @@ from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
 _DEFAULTS = model.Connection.defaults()
-_BODY = (*fields_of(model.Connection),
-         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_KEY_CHARS)
-           for name, text in model.SECRETS.items()),
-         Field("dry_run", "flag", "test the connection with these fields, without saving them"))
+_BODY = (
+    *fields_of(model.Connection),
+    *(
+        Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_KEY_CHARS)
+        for name, text in model.SECRETS.items()
+    ),
+    Field("dry_run", "flag", "test the connection with these fields, without saving them"),
+)
 _USE = {"time": str, "purpose": str, "member": str, "error": str}
-_CONNECTION = {"name": str, "kind": str, "host": str, "port": int, "protocol": str, "trusts": [str],
-               **{name: type(value) for name, value in _DEFAULTS.items()}, "secrets": [str],
-               "used_by": [{"kind": str, "name": str}], "last_use": (_USE, None), "problems": [str], "version": int,
-               "waiting": int, "paused": ({"since": str, "until": (str, None), "by": str}, None),
-               "down": ({"since": str, "error": str, "login_refused": bool, "next_probe": str}, None)}
+_CONNECTION = {
+    "name": str,
+    "kind": str,
+    "host": str,
+    "port": int,
+    "protocol": str,
+    "trusts": [str],
+    **{name: type(value) for name, value in _DEFAULTS.items()},
+    "secrets": [str],
+    "used_by": [{"kind": str, "name": str}],
+    "last_use": (_USE, None),
+    "problems": [str],
+    "version": int,
+    "waiting": int,
+    "paused": ({"since": str, "until": (str, None), "by": str}, None),
+    "down": ({"since": str, "error": str, "login_refused": bool, "next_probe": str}, None),
+}
 _SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
-_LIST = PagedList("connections", "connections LEFT JOIN connection_uses USING (name)", PULL_JOBS,
-                  orders={"state": "coalesce(error, '') = '' AND sealed != x''", "last_use": "time_ms"},
-                  searched={"URL": "json_extract(spec, '$.url')"})
+_LIST = PagedList(
+    "connections",
+    "connections LEFT JOIN connection_uses USING (name)",
+    PULL_JOBS,
+    orders={"state": "coalesce(error, '') = '' AND sealed != x''", "last_use": "time_ms"},
+    searched={"URL": "json_extract(spec, '$.url')"},
+)
 
 
 class ConnectionsApi:
     """The operations behind `raftmft connection`."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, vault: Vault, settings: Settings,
-                 everywhere: TestEverywhere | None = None, features: FeatureKinds = ()) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        vault: Vault,
+        settings: Settings,
+        everywhere: TestEverywhere | None = None,
+        features: FeatureKinds = (),
+    ) -> None:
         self._machine, self._epoch, self._vault, self._features = machine, epoch, vault, features
         self._tester = ConnectionTester(machine, epoch, settings, everywhere)
 
@@ -69,30 +96,76 @@ class ConnectionsApi:
         """Returns the operations. As with rules, viewers cannot see connections."""
         every, one = f"{V1}/connections", f"{V1}/connections/{{name}}"
         return [
-            Operation("GET", every, "List the connections", self._list, {"connections": [_CONNECTION]}, OPERATOR,
-                      query=_LIST.fields),
-            Operation("POST", every, "Add a connection to a partner's server or a mounted directory", self._set, _SET,
-                      body=(Field("name", "text", "the new connection's name", required=True), *_BODY)),
+            Operation(
+                "GET",
+                every,
+                "List the connections",
+                self._list,
+                {"connections": [_CONNECTION]},
+                OPERATOR,
+                query=_LIST.fields,
+            ),
+            Operation(
+                "POST",
+                every,
+                "Add a connection to a partner's server or a mounted directory",
+                self._set,
+                _SET,
+                body=(Field("name", "text", "the new connection's name", required=True), *_BODY),
+            ),
             Operation("GET", one, "Show a connection", self._show, _CONNECTION, OPERATOR),
-            Operation("PATCH", one, "Change the given fields of a connection; another server, user or trusted key "
-                      "needs the secrets again", self._set, _SET, body=_BODY),
+            Operation(
+                "PATCH",
+                one,
+                "Change the given fields of a connection; another server, user or trusted key needs the secrets again",
+                self._set,
+                _SET,
+                body=_BODY,
+            ),
             Operation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
-            Operation("POST", f"{one}/test", "Test a connection from this member, step by step; a mounted directory is "
-                      "tested from every member", self._test, REPORT, body=(
-                          Field("send_test_file", "flag", "AS2: deliver a small text file to the partner"),)),
-            Operation("POST", f"{one}/pause", "Hold the pushes and jobs that use a connection",
-                      partial(self._pause, True), _CONNECTION, OPERATOR, body=(
-                          Field("duration_s", "whole", "resume after this many seconds; default: never", low=1,
-                                high=MAX_PAUSE_MS // 1000),)),
-            Operation("POST", f"{one}/resume", "End the pause of a connection, and try it immediately",
-                      partial(self._pause, False), _CONNECTION, OPERATOR),
+            Operation(
+                "POST",
+                f"{one}/test",
+                "Test a connection from this member, step by step; a mounted directory is tested from every member",
+                self._test,
+                REPORT,
+                body=(Field("send_test_file", "flag", "AS2: deliver a small text file to the partner"),),
+            ),
+            Operation(
+                "POST",
+                f"{one}/pause",
+                "Hold the pushes and jobs that use a connection",
+                partial(self._pause, True),
+                _CONNECTION,
+                OPERATOR,
+                body=(
+                    Field(
+                        "duration_s",
+                        "whole",
+                        "resume after this many seconds; default: never",
+                        low=1,
+                        high=MAX_PAUSE_MS // 1000,
+                    ),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{one}/resume",
+                "End the pause of a connection, and try it immediately",
+                partial(self._pause, False),
+                _CONNECTION,
+                OPERATOR,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
         store, member_names = self._machine.connections, self._machine.members.names()
-        return await listing("connections", await _LIST.names(self._machine.path, call.query),
-                             lambda name: (one := store.get(name)) and self._shown(one, member_names))
+        return await listing(
+            "connections",
+            await _LIST.names(self._machine.path, call.query),
+            lambda name: (one := store.get(name)) and self._shown(one, member_names),
+        )
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -111,11 +184,13 @@ class ConnectionsApi:
                 draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
                 draft = specs.from_request(before, stored, call.body)
-        warnings = {"warnings": [*of_connection_change(self._machine.pulls, before, draft.spec),
-                                 *as2.warnings_of(spec)]}
+        warnings = {
+            "warnings": [*of_connection_change(self._machine.pulls, before, draft.spec), *as2.warnings_of(spec)]
+        }
         if before is not None:  # nothing uses a new one
-            warnings["warnings"] += await change_warnings(self._features, self._machine,
-                                                          ConnectionSet(name, json.dumps(draft.spec)))
+            warnings["warnings"] += await change_warnings(
+                self._features, self._machine, ConnectionSet(name, json.dumps(draft.spec))
+            )
         if is_dry_run:
             return await self._try(name, draft, call.actor) | warnings
         sealed = specs.kept_seal(before, stored, draft)
@@ -127,8 +202,9 @@ class ConnectionsApi:
     async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
         if draft.secrets is None:
             raise BadRequest(f"connection {name}: {specs.NO_SECRETS}")
-        report = await self._run_test(name, endpoints.assembled(draft.spec, draft.secrets), actor,
-                                      self._trial(draft.spec, False))
+        report = await self._run_test(
+            name, endpoints.assembled(draft.spec, draft.secrets), actor, self._trial(draft.spec, False)
+        )
         shown = self._shown(Connection(name, 0, 0, draft.spec, b""), {})
         return shown | {"problems": [], "test": report}
 
@@ -139,12 +215,14 @@ class ConnectionsApi:
             endpoint = endpoints.unsealed(connection, self._vault)
         except Failed as error:
             raise Rejected(Code.CONFLICT, str(error)) from None
-        report = await self._run_test(connection.name, endpoint, call.actor,
-                                      self._trial(connection.spec, call.body.get("send_test_file", False)))
+        report = await self._run_test(
+            connection.name, endpoint, call.actor, self._trial(connection.spec, call.body.get("send_test_file", False))
+        )
         if report["ok"] or report["failed_step"]:
             with suppress(RaftmftError):  # the caller gets the result even if the cluster cannot store it
-                await self._epoch.value(ConnectionUsed(connection.name, connection.version, "test", report["member"],
-                                                       report["error"]))
+                await self._epoch.value(
+                    ConnectionUsed(connection.name, connection.version, "test", report["member"], report["error"])
+                )
         return report
 
     def _trial(self, spec: Mapping[str, Any], sends_file: bool) -> dict[str, Any] | None:
@@ -157,8 +235,9 @@ class ConnectionsApi:
         except Failed as error:
             raise Rejected(Code.CONFLICT, str(error)) from None
 
-    async def _run_test(self, name: str, endpoint: Endpoint, actor: str,
-                        trial: dict[str, Any] | None) -> dict[str, Any]:
+    async def _run_test(
+        self, name: str, endpoint: Endpoint, actor: str, trial: dict[str, Any] | None
+    ) -> dict[str, Any]:
         try:
             return await self._tester.test(name, endpoint, actor, trial)
         except Busy as error:
@@ -192,8 +271,9 @@ class ConnectionsApi:
         if user_name_problem(name) is not None:
             raise BadRequest(f"a connection's name must have {NAME_RULE}")
         if self._machine.connections.get(name) is not None:
-            raise Rejected(Code.EXISTS, f"the connection {clipped(name)} already exists; change it with raftmft "
-                                        "connection set")
+            raise Rejected(
+                Code.EXISTS, f"the connection {clipped(name)} already exists; change it with raftmft connection set"
+            )
         return name
 
     def _known(self, name: str) -> Connection:
@@ -203,22 +283,48 @@ class ConnectionsApi:
 
     def _shown(self, connection: Connection, member_names: Mapping[str, str]) -> dict[str, Any]:
         server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
-        return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
-                "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
-                **_DEFAULTS, **connection.spec, "version": connection.version, **self._queue(connection.name),
-                "problems": problems_of(connection, self._machine, self._vault),
-                "used_by": [{"kind": one.kind, "name": one.name}
-                            for one in self._machine.connections.references(connection.name)],
-                "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose,
-                                     "member": member_names.get(use.member, use.member), "error": use.error}}
+        return {
+            "name": connection.name,
+            "kind": server.kind,
+            "host": server.host,
+            "port": server.port,
+            "protocol": descriptions.protocol_of(server),
+            "trusts": descriptions.trust_of(server),
+            **_DEFAULTS,
+            **connection.spec,
+            "version": connection.version,
+            **self._queue(connection.name),
+            "problems": problems_of(connection, self._machine, self._vault),
+            "used_by": [
+                {"kind": one.kind, "name": one.name} for one in self._machine.connections.references(connection.name)
+            ],
+            "last_use": use
+            and {
+                "time": iso(use.time_ms),
+                "purpose": use.purpose,
+                "member": member_names.get(use.member, use.member),
+                "error": use.error,
+            },
+        }
 
     def _queue(self, name: str) -> dict[str, Any]:
         store, now = self._machine.events.destinations, now_ms()
         one = store.of_connection(name)
-        paused = {"since": iso(one.paused_ms), "until": iso(one.resume_ms) if one.resume_ms else None,
-                  "by": one.paused_by} if one.is_paused(now) else None
+        paused = (
+            {"since": iso(one.paused_ms), "until": iso(one.resume_ms) if one.resume_ms else None, "by": one.paused_by}
+            if one.is_paused(now)
+            else None
+        )
         waiting = store.waiting(one.name)
         is_down = one.failures and (waiting or one.is_backing_off(now))  # without events, nothing probes it
-        down = {"since": iso(one.since_ms), "error": one.error, "login_refused": one.result == REFUSED,
-                "next_probe": iso(max(one.retry_ms, now))} if is_down else None
+        down = (
+            {
+                "since": iso(one.since_ms),
+                "error": one.error,
+                "login_refused": one.result == REFUSED,
+                "next_probe": iso(max(one.retry_ms, now)),
+            }
+            if is_down
+            else None
+        )
         return {"waiting": waiting, "paused": paused, "down": down}

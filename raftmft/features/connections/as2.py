@@ -23,9 +23,12 @@ def problems_of(terms: Terms, machine: Machine) -> Iterator[str]:
     if (partner := machine.as2.profiles.partner(terms.partner)) is None:
         yield f"there is no AS2 partner {clipped(terms.partner, 64)}; see raftmft as2 partner list"
     elif not partner.legacy_algorithms:
-        yield from (f"{name} is an old algorithm; choose another, or allow it with raftmft as2 partner set "
-                    f"{partner.name} --legacy-algorithms" for name in (terms.signing, terms.encryption)
-                    if name in LEGACY)
+        yield from (
+            f"{name} is an old algorithm; choose another, or allow it with raftmft as2 partner set "
+            f"{partner.name} --legacy-algorithms"
+            for name in (terms.signing, terms.encryption)
+            if name in LEGACY
+        )
     if terms.mdn == ASYNC and not options.is_enabled(machine.options):
         yield "asynchronous MDNs cannot arrive while as2.enabled is off; turn it on, or give --as2-mdn sync"
     if terms.mdn == ASYNC and not options.public_url(machine.options):

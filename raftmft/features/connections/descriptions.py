@@ -33,8 +33,10 @@ def trust_of(endpoint: Endpoint) -> list[str]:
         return ["the system's CAs"] if endpoint.uses_tls else []
     if (count := endpoint.ca.count("-----BEGIN")) <= MAX_NAMED_CAS:
         with suppress(ValueError):  # OpenSSL accepts certificates that this library does not
-            return [f"CA {clipped(one.subject.rfc4514_string())}, valid until {one.not_valid_after_utc:%Y-%m-%d}"
-                    for one in x509.load_pem_x509_certificates(endpoint.ca.encode())]
+            return [
+                f"CA {clipped(one.subject.rfc4514_string())}, valid until {one.not_valid_after_utc:%Y-%m-%d}"
+                for one in x509.load_pem_x509_certificates(endpoint.ca.encode())
+            ]
     return [counted(count, "CA")]
 
 

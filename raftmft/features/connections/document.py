@@ -42,9 +42,15 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
     for rule, spec in sorted(rules.items()):
         for name in rule_references.connections_of(spec):
             if not plan.exists(KIND, name):
-                raise ValueError(f"rule {rule}: " + (
-                    f"it uses the connection {name}, which --prune would remove; list the connection, or change the "
-                    "rule" if name in plan.stored.connections else missing(name)))
+                raise ValueError(
+                    f"rule {rule}: "
+                    + (
+                        f"it uses the connection {name}, which --prune would remove; list the connection, or change the "
+                        "rule"
+                        if name in plan.stored.connections
+                        else missing(name)
+                    )
+                )
     if plan.prunes(SECTION) and plan.stored.connections.keys() - plan.names[KIND]:  # a rehearsal does not see events
         for use in rule_references.of_waiting_events(plan.stored.connection_store):
             if not plan.exists(KIND, use.connection):
@@ -68,24 +74,32 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
     except specs.SecretsNeeded as error:
         raise ValueError(f"{error}{sources and ', in '}{sources}") from None
     if draft.secrets is None:
-        plan.warn(f"connection {name} lacks its secrets, so nothing can use it; provide {sources or 'them'} and apply "
-                  "again")
+        plan.warn(
+            f"connection {name} lacks its secrets, so nothing can use it; provide {sources or 'them'} and apply again"
+        )
     sealed = specs.kept_seal(before, stored, draft)
     if sealed is None:
         sealed = plan.keyring.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
     if before is None or (draft.spec, sealed) != (before.spec, before.sealed):
         plan.add(Phase.CONNECTIONS, draft.command(name, before, sealed, plan.actor))
         defaults = model.Connection.defaults()
-        words = differences(defaults | (before.spec if before else {}), defaults | spec, is_new=before is None,
-                            text=_text)
+        words = differences(
+            defaults | (before.spec if before else {}), defaults | spec, is_new=before is None, text=_text
+        )
         if before is not None and sealed != before.sealed:
             words.append("new secrets")
         plan.describe("change" if before else "add", KIND, name, words)
         for line in (*of_connection_change(plan.stored.view.pulls, before, draft.spec), *as2.warnings_of(spec)):
             plan.warn(f"{KIND} {name}: {line}")
     if before is not None:
-        plan.lose(f"change {KIND} {name}", [f"its {secret} is deleted" for secret in before.spec.get("secrets", ())
-                                            if secret not in draft.spec["secrets"]])
+        plan.lose(
+            f"change {KIND} {name}",
+            [
+                f"its {secret} is deleted"
+                for secret in before.spec.get("secrets", ())
+                if secret not in draft.spec["secrets"]
+            ],
+        )
 
 
 def _text(field: str, value: Any) -> str:
@@ -95,7 +109,8 @@ def _text(field: str, value: Any) -> str:
 def export_connections(export: Export) -> Fields:
     """Returns the section."""
     defaults = model.Connection.defaults()
-    return {name: without_defaults({field: one.spec.get(field, default) for field, default in defaults.items()},
-                                   defaults)
-            | {secret: reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
-            for name, one in export.stored.connections.items()}
+    return {
+        name: without_defaults({field: one.spec.get(field, default) for field, default in defaults.items()}, defaults)
+        | {secret: reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
+        for name, one in export.stored.connections.items()
+    }

@@ -44,12 +44,19 @@ def assembled(spec: Fields, secrets: Mapping[str, str]) -> Endpoint:
     server = urls.server_of(spec)
     is_s3 = server.kind == S3
     return replace(
-        server, user=secrets.get("access_key", "") if is_s3 else server.user,
-        password=secrets.get("secret_key" if is_s3 else "password", ""), key=secrets.get("key", ""),
+        server,
+        user=secrets.get("access_key", "") if is_s3 else server.user,
+        password=secrets.get("secret_key" if is_s3 else "password", ""),
+        key=secrets.get("key", ""),
         credential_process=spec.get("s3_credential_process", ""),
-        passphrase=secrets.get("key_passphrase", ""), host_keys=spec["host_key"].splitlines(),
-        allows_ssh_rsa=spec["ssh_rsa"], ca=spec["ca"], fingerprints=list(filter(None, spec["fingerprint"].split(","))),
-        client_certificate=spec["client_certificate"], allows_legacy_algorithms=spec.get("legacy_algorithms", False))
+        passphrase=secrets.get("key_passphrase", ""),
+        host_keys=spec["host_key"].splitlines(),
+        allows_ssh_rsa=spec["ssh_rsa"],
+        ca=spec["ca"],
+        fingerprints=list(filter(None, spec["fingerprint"].split(","))),
+        client_certificate=spec["client_certificate"],
+        allows_legacy_algorithms=spec.get("legacy_algorithms", False),
+    )
 
 
 async def resolved(endpoint: Endpoint, machine: Machine, settings: Settings) -> Endpoint:

@@ -23,8 +23,15 @@ from raftmft.node.config.sections import SECRETS, Export, Section
 class ConnectionsFeature(Feature):
     """Pull jobs and the action `push` use the connections."""
 
-    sections = {"connections": Section(ConnectionInFile, "connections to partners' servers, by name",
-                                       document.export_connections, needs_admin=True, level=PULL_JOBS)}
+    sections = {
+        "connections": Section(
+            ConnectionInFile,
+            "connections to partners' servers, by name",
+            document.export_connections,
+            needs_admin=True,
+            level=PULL_JOBS,
+        )
+    }
     exported_tables = ("connections",)
     panel = "connections"
     plan = staticmethod(document.plan_all)
@@ -44,18 +51,31 @@ class ConnectionsFeature(Feature):
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await search.read_certificates(
-            "connection", "connection set", "SELECT name, value FROM connections, json_each(spec) WHERE "
-            "instr(spec, 'BEGIN CERTIFICATE') AND key IN ('ca', 'client_certificate')", level=PULL_JOBS)
+            "connection",
+            "connection set",
+            "SELECT name, value FROM connections, json_each(spec) WHERE "
+            "instr(spec, 'BEGIN CERTIFICATE') AND key IN ('ca', 'client_certificate')",
+            level=PULL_JOBS,
+        )
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings, self.mounts.test,
-                                node.features.kinds).operations(),
-                *ConnectionPreviews(node.state, node.epoch).operations()]
+        return [
+            *ConnectionsApi(
+                self._machine, node.epoch, node.vault, node.settings, self.mounts.test, node.features.kinds
+            ).operations(),
+            *ConnectionPreviews(node.state, node.epoch).operations(),
+        ]
 
     @staticmethod
     def omitted_secrets(export: Export) -> Iterator[str]:
-        if names := [name for name, in export.stored.view.rows(
-                "SELECT name FROM connections WHERE json_array_length(spec, '$.secrets')", level=PULL_JOBS)]:
-            yield (f"secrets of connections ({some_of(names)}): for another cluster, provide the files in "
-                   f"{SECRETS}/connections/")
+        if names := [
+            name
+            for (name,) in export.stored.view.rows(
+                "SELECT name FROM connections WHERE json_array_length(spec, '$.secrets')", level=PULL_JOBS
+            )
+        ]:
+            yield (
+                f"secrets of connections ({some_of(names)}): for another cluster, provide the files in "
+                f"{SECRETS}/connections/"
+            )

@@ -43,10 +43,14 @@ def of_connection_change(pulls: PullStore, before: Connection | None, spec: Fiel
     """Returns what a new spec of a connection does to the jobs that use it."""
     if before is None or not leads_elsewhere(before.spec, spec) or not (jobs := pulls.using(before.name)):
         return []
-    lines = [f"this also changes where {counted(len(jobs), 'job')} ({some_of(job.name for job in jobs)}) will fetch "
-             "files; check with raftmft job run --dry-run"]
+    lines = [
+        f"this also changes where {counted(len(jobs), 'job')} ({some_of(job.name for job in jobs)}) will fetch "
+        "files; check with raftmft job run --dry-run"
+    ]
     if any(job.records for job in jobs):
-        lines.append("jobs keep their records: a file with the path, size and time of a taken one counts as taken, and "
-                     "any other is fetched, unless only the spelling of its directory has changed; for a server with "
-                     "unrelated files, add a new connection instead")
+        lines.append(
+            "jobs keep their records: a file with the path, size and time of a taken one counts as taken, and "
+            "any other is fetched, unless only the spelling of its directory has changed; for a server with "
+            "unrelated files, add a new connection instead"
+        )
     return lines

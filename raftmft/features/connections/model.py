@@ -27,23 +27,43 @@ MAX_PEM_CHARS = 64 << 10
 MAX_KEY_CHARS = 16 << 10
 KIND_NAMES = {SFTP: "an SFTP", FTPS: "an FTPS", S3: "an S3", DIRECTORY: "a directory", AS2: "an AS2"}
 APPLIES_TO = {
-    "host_key": (SFTP,), "ssh_rsa": (SFTP,), "implicit_tls": (FTPS,), "client_certificate": (FTPS, AS2),
-    "ca": (FTPS, S3, AS2), "fingerprint": (FTPS, S3, AS2), "s3_endpoint": (S3,), "s3_region": (S3,),
-    "s3_addressing": (S3,), "s3_credential_process": (S3,),
-    "password": (SFTP, FTPS, AS2), "key": (SFTP, FTPS, AS2), "key_passphrase": (SFTP, FTPS, AS2), "access_key": (S3,),
-    "secret_key": (S3,), "s3_sse": (S3,), "s3_sse_kms_key_id": (S3,),
-    "legacy_algorithms": (SFTP, FTPS, S3, AS2), "file_mode": (DIRECTORY,), **dict.fromkeys(terms.FIELDS, (AS2,))}
+    "host_key": (SFTP,),
+    "ssh_rsa": (SFTP,),
+    "implicit_tls": (FTPS,),
+    "client_certificate": (FTPS, AS2),
+    "ca": (FTPS, S3, AS2),
+    "fingerprint": (FTPS, S3, AS2),
+    "s3_endpoint": (S3,),
+    "s3_region": (S3,),
+    "s3_addressing": (S3,),
+    "s3_credential_process": (S3,),
+    "password": (SFTP, FTPS, AS2),
+    "key": (SFTP, FTPS, AS2),
+    "key_passphrase": (SFTP, FTPS, AS2),
+    "access_key": (S3,),
+    "secret_key": (S3,),
+    "s3_sse": (S3,),
+    "s3_sse_kms_key_id": (S3,),
+    "legacy_algorithms": (SFTP, FTPS, S3, AS2),
+    "file_mode": (DIRECTORY,),
+    **dict.fromkeys(terms.FIELDS, (AS2,)),
+}
 """The fields and secrets that only some kinds of connection have."""
 LEVEL_13_FIELDS = ("file_mode", "legacy_algorithms", "s3_sse", "s3_sse_kms_key_id", "s3_credential_process")
 """They are stored only if they are set, so a connection without them is the same as at level 12."""
 LEVEL_14_FIELDS = ("parallel", *terms.FIELDS)
-SECRETS = {"password": "the password", "key": "the private key, for SFTP or for a client certificate",
-           "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
-           "secret_key": "the secret access key of S3"}
+SECRETS = {
+    "password": "the password",
+    "key": "the private key, for SFTP or for a client certificate",
+    "key_passphrase": "the passphrase of the private key",
+    "access_key": "the access key ID of S3",
+    "secret_key": "the secret access key of S3",
+}
 
 
 def _unless_none(read: Callable[[str], str]) -> values.Read:
     """Reads a text or a list of lines, where "none" removes the value."""
+
     def convert(lines: list[str]) -> str:
         text = "\n".join(lines).strip()
         if len(text) > 4 * MAX_PEM_CHARS:
@@ -61,8 +81,10 @@ def _certificates(text: str) -> str:
 
 def _file_mode(text: str) -> str:
     if not re.fullmatch(r"0?6[046][046]", text):
-        raise ValueError('it must be an octal mode like "644" or "660", in quotes in a file, that lets the owner read '
-                         "and write, and nobody execute")
+        raise ValueError(
+            'it must be an octal mode like "644" or "660", in quotes in a file, that lets the owner read '
+            "and write, and nobody execute"
+        )
     return text[-3:]
 
 
@@ -91,50 +113,69 @@ class Connection(Resource):
 
     unknown: ClassVar[str] = "a connection has no field"
 
-    url: Line = Field("", description="sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH, s3://BUCKET/PREFIX, "
-                                      "https://[USER@]HOST/PATH for AS2, or the absolute path of a mounted directory")
+    url: Line = Field(
+        "",
+        description="sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH, s3://BUCKET/PREFIX, "
+        "https://[USER@]HOST/PATH for AS2, or the absolute path of a mounted directory",
+    )
     host_key: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(str)] = Field(
-        "", description="SFTP: the server's SHA256: fingerprints, public keys or known_hosts lines")
+        "", description="SFTP: the server's SHA256: fingerprints, public keys or known_hosts lines"
+    )
     ssh_rsa: Flag = Field(False, description="SFTP: accept RSA signatures with SHA-1, for an old server")
     legacy_algorithms: Flag = Field(
-        False, description="also accept old ciphers, key exchanges, host keys and TLS versions, for an old server")
+        False, description="also accept old ciphers, key exchanges, host keys and TLS versions, for an old server"
+    )
     implicit_tls: Flag = Field(False, description="FTPS: begin with TLS instead of AUTH TLS; port 990 implies it")
     ca: _Certificates = Field("", description="TLS: the only trusted CAs, in PEM format; default: the system's")
     fingerprint: Annotated[values.Text, _unless_none(lambda text: ",".join(pins.fingerprints_in(text)))] = Field(
-        "", description="TLS: instead of a CA, the SHA-256 fingerprints of the server's certificates")
+        "", description="TLS: instead of a CA, the SHA-256 fingerprints of the server's certificates"
+    )
     client_certificate: _Certificates = Field(
-        "", description="FTPS and AS2: the certificate to log in with, in PEM format")
+        "", description="FTPS and AS2: the certificate to log in with, in PEM format"
+    )
     s3_endpoint: _Word = Field("", description="S3: the URL of the service; default: AWS")
     s3_region: _Word = Field("", description="S3: the bucket's region; default: us-east-1")
     s3_addressing: Annotated[Literal["", "path", "virtual"], _unless_none(str)] = Field(
-        "", description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
-                        "AWS, otherwise path")
+        "",
+        description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
+        "AWS, otherwise path",
+    )
     s3_credential_process: _Command = Field(
-        "", description="S3: instead of keys, an allowed program that prints them like AWS's credential_process")
+        "", description="S3: instead of keys, an allowed program that prints them like AWS's credential_process"
+    )
     s3_sse: _Word = Field("", description=f"S3: the server-side encryption of new objects: {', '.join(SSE_METHODS)}")
     s3_sse_kms_key_id: _Word = Field("", description="S3: the ID, ARN or alias of the KMS key for aws:kms")
     file_mode: Annotated[values.Text, _unless_none(_file_mode)] = Field(
-        "", description="mounted directory: the mode of new files, which new directories follow; default: 644")
+        "", description="mounted directory: the mode of new files, which new directories follow; default: 644"
+    )
     as2_partner: Annotated[values.Text, values.from_text(composed)] = Field(
-        "", description="the AS2 partner that receives the files; it makes an HTTP URL an AS2 connection")
+        "", description="the AS2 partner that receives the files; it makes an HTTP URL an AS2 connection"
+    )
     as2_signing: Annotated[values.Text, _one_of(terms.SIGNING)] = Field(
-        "", description=f"AS2: the digest of signatures: {', '.join(terms.SIGNING)}; default: sha256")
+        "", description=f"AS2: the digest of signatures: {', '.join(terms.SIGNING)}; default: sha256"
+    )
     as2_encryption: Annotated[values.Text, _one_of(terms.ENCRYPTION)] = Field(
-        "", description=f"AS2: the cipher: {', '.join(terms.ENCRYPTION)}; default: aes256-cbc")
+        "", description=f"AS2: the cipher: {', '.join(terms.ENCRYPTION)}; default: aes256-cbc"
+    )
     as2_compress: Flag = Field(False, description="AS2: compress messages")
     as2_oaep: Flag = Field(False, description="AS2: encrypt the message's key with RSA-OAEP instead of PKCS #1 v1.5")
     as2_base64: Flag = Field(False, description="AS2: encode messages in base64, for a partner that cannot read binary")
     as2_content_type: Annotated[values.Text, _unless_none(_media_type)] = Field(
-        "", description="AS2: the media type of the files; default: application/octet-stream")
+        "", description="AS2: the media type of the files; default: application/octet-stream"
+    )
     as2_mdn: Annotated[values.Text, _one_of(terms.MDN_MODES)] = Field(
-        "", description="AS2: how the receipt (MDN) returns: sync, async or none; default: sync")
+        "", description="AS2: how the receipt (MDN) returns: sync, async or none; default: sync"
+    )
     as2_unsigned_mdn: Flag = Field(False, description="AS2: request and accept an MDN without a signature")
     as2_mdn_timeout_s: Annotated[int, Field(ge=0, le=7 * 86_400), values.READ_SECONDS] = Field(
-        0, description="AS2: how long to wait for the MDN; 0 means 5 minutes for sync, and 1 hour for async")
+        0, description="AS2: how long to wait for the MDN; 0 means 5 minutes for sync, and 1 hour for async"
+    )
     as2_trust_duplicates: Flag = Field(
-        False, description="AS2: count a message as delivered if the MDN calls it a duplicate, but has no digest")
+        False, description="AS2: count a message as delivered if the MDN calls it a duplicate, but has no digest"
+    )
     parallel: Annotated[int, Field(ge=0, le=64), values.READ_WHOLE] = Field(
-        0, description="the most pushes that the whole cluster runs at the same time; 0 leaves it to the rules")
+        0, description="the most pushes that the whole cluster runs at the same time; 0 leaves it to the rules"
+    )
     note: values.Text = Field("", description="a one-line comment")
 
 
@@ -171,8 +212,9 @@ def changed(before: Fields, fields: Fields) -> Fields:
     _check_kind([name for name, value in spec.items() if value], kind)
     server = urls.server_of(spec)
     if spec["host_key"]:
-        spec["host_key"] = "\n".join(pins.host_keys_in(spec["host_key"], server.host, server.port,
-                                                       with_dsa=spec["legacy_algorithms"]))
+        spec["host_key"] = "\n".join(
+            pins.host_keys_in(spec["host_key"], server.host, server.port, with_dsa=spec["legacy_algorithms"])
+        )
     if spec["ca"] and spec["fingerprint"]:
         raise ValueError("give either a CA or a fingerprint, not both")
     if (spec["ca"] or spec["fingerprint"]) and not server.uses_tls:
@@ -180,8 +222,10 @@ def changed(before: Fields, fields: Fields) -> Fields:
     if spec["client_certificate"] and not server.uses_tls:
         raise ValueError("a client certificate is given, but the URL does not use TLS; use https://, or omit it")
     if spec["legacy_algorithms"] and not server.uses_tls:
-        raise ValueError("legacy algorithms are allowed, but the endpoint does not use TLS; use https://, or give "
-                         "--no-legacy-algorithms")
+        raise ValueError(
+            "legacy algorithms are allowed, but the endpoint does not use TLS; use https://, or give "
+            "--no-legacy-algorithms"
+        )
     return {name: value for name, value in spec.items() if value or name not in LEVEL_13_FIELDS + LEVEL_14_FIELDS}
 
 
@@ -211,14 +255,18 @@ def check_login(spec: Fields, secrets: Collection[str]) -> None:
             raise ValueError("give either keys or a credential process, not both")
         return
     if kind == S3 and len(secrets) < 2:
-        raise ValueError("an S3 connection needs an access key and a secret key (--s3-credentials-file), or a program "
-                         "that prints them (--s3-credential-process)"
-                         + "; for AS2, give --as2-partner" * spec["url"].lower().startswith("http"))
+        raise ValueError(
+            "an S3 connection needs an access key and a secret key (--s3-credentials-file), or a program "
+            "that prints them (--s3-credential-process)"
+            + "; for AS2, give --as2-partner"
+            * spec["url"].lower().startswith("http")
+        )
     if "key_passphrase" in secrets and "key" not in secrets:
         raise ValueError("a passphrase is given without a private key; give the key (--key-file), or omit it")
     if kind in (FTPS, AS2) and ("key" in secrets) != bool(spec["client_certificate"]):
-        raise ValueError("give a client certificate (--client-certificate-file) and its private key (--key-file) "
-                         "together")
+        raise ValueError(
+            "give a client certificate (--client-certificate-file) and its private key (--key-file) together"
+        )
     if kind == AS2 and ("password" in secrets) != bool(urls.server_of(spec).user):
         raise ValueError("give a user (https://USER@HOST/PATH) and a password (--password-file) together")
     if not secrets and kind not in (DIRECTORY, AS2):
@@ -245,8 +293,9 @@ def _secret(name: str, text: str) -> str:
 
 def _private_key(text: str) -> str:
     if text.lstrip().startswith("PuTTY-User-Key-File"):
-        raise ValueError("the private key is in PuTTY's format; convert it with puttygen KEY.ppk -O private-openssh "
-                         "-o KEY")
+        raise ValueError(
+            "the private key is in PuTTY's format; convert it with puttygen KEY.ppk -O private-openssh -o KEY"
+        )
     text = "\n".join(line.strip() for line in text.splitlines())
     if not (match := re.search(r"(?s)-----BEGIN ([A-Z0-9 ]*PRIVATE KEY)-----.*?-----END \1-----", text)):
         raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub")

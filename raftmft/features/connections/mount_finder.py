@@ -70,7 +70,7 @@ class MountFinder:
 
         Raises RaftmftError.
         """
-        actions = self._machine.rules.spec_of(event.version)["actions"][event.step:]
+        actions = self._machine.rules.spec_of(event.version)["actions"][event.step :]
         if not actions or not (name := rule_references.connection_of(actions[0])):
             return False
         if member := await self.substitute(name, writes=True):

@@ -41,8 +41,9 @@ _STATES = trio.lowlevel.RunVar[dict[str, _State] | None]("states of mounts", Non
 
 def root_of(directory: str, settings: Settings) -> str:
     """Returns the innermost of this host's roots that contains a directory, or ""."""
-    return max((root for root in settings.directories if PurePosixPath(directory).is_relative_to(root)),
-               key=len, default="")
+    return max(
+        (root for root in settings.directories if PurePosixPath(directory).is_relative_to(root)), key=len, default=""
+    )
 
 
 async def mounted(endpoint: Endpoint, settings: Settings, *, is_test: bool = False, writes: bool = False) -> Endpoint:
@@ -51,8 +52,10 @@ async def mounted(endpoint: Endpoint, settings: Settings, *, is_test: bool = Fal
     A test does not rely on the result of an earlier check. With `writes`, the root must not be read-only.
     """
     if not (root := root_of(endpoint.directory, settings)):
-        raise Failed(f"{settings.name} does not allow {clipped(endpoint.directory)}; add the mount point to "
-                     f"directories in its {FILE_NAME}, and restart it")
+        raise Failed(
+            f"{settings.name} does not allow {clipped(endpoint.directory)}; add the mount point to "
+            f"directories in its {FILE_NAME}, and restart it"
+        )
     endpoint = replace(endpoint, root=root)
     if error := await _error_of(endpoint, is_test, writes):
         raise Failed(f"on {settings.name}, {error}")
@@ -73,14 +76,17 @@ async def _error_of(endpoint: Endpoint, is_test: bool, writes: bool) -> str:
     async with state.checking:
         if children.is_stuck_on(endpoint.root):
             state.checked_s = -math.inf
-            return (f"{endpoint.root} hangs, and a process that waits for it cannot be killed; restore the file "
-                    "server, or unmount it with umount -f")
+            return (
+                f"{endpoint.root} hangs, and a process that waits for it cannot be killed; restore the file "
+                "server, or unmount it with umount -f"
+            )
         if state.checked_s < began_s - (0 if is_test else HUNG_VALID_S if state.is_hung else VALID_S):
             state.error, state.is_hung, state.is_read_only = await _check(endpoint)
             state.checked_s = trio.current_time()
         if writes and state.is_read_only:
-            return (f"{endpoint.root} is read-only; check the mount's options, and ReadWritePaths= of the systemd "
-                    "service")
+            return (
+                f"{endpoint.root} is read-only; check the mount's options, and ReadWritePaths= of the systemd service"
+            )
         return state.error
 
 

@@ -31,8 +31,10 @@ def fingerprints_in(text: str) -> list[str]:
     found = [re.sub(r"[: -]", "", one).lower() for one in _HEX.findall(text)]
     found += [base64.b64decode(f"{one}=").hex() for one in _BASE64.findall(text)]
     if not found:
-        raise ValueError("it must be the SHA-256 fingerprint of the server's certificate, which has 64 hex digits, as "
-                         "openssl x509 -noout -fingerprint -sha256 prints it; SHA-1 and MD5 are not accepted")
+        raise ValueError(
+            "it must be the SHA-256 fingerprint of the server's certificate, which has 64 hex digits, as "
+            "openssl x509 -noout -fingerprint -sha256 prints it; SHA-1 and MD5 are not accepted"
+        )
     return list(dict.fromkeys(found))
 
 
@@ -55,8 +57,10 @@ def host_keys_in(text: str, host: str, port: int, *, with_dsa: bool = False) -> 
         with suppress(ValueError):
             pins = [f"SHA256:{base64.b64encode(bytes.fromhex(one)).decode()[:-1]}" for one in fingerprints_in(text)]
     if not (pins := [" ".join(pin.split()) for pin in pins if pin not in revoked]):
-        raise ValueError("the host key must be the server's SHA256: fingerprint, or its public key as ssh-keyscan "
-                         "prints it; MD5 fingerprints are not accepted")
+        raise ValueError(
+            "the host key must be the server's SHA256: fingerprint, or its public key as ssh-keyscan "
+            "prints it; MD5 fingerprints are not accepted"
+        )
     return list(dict.fromkeys(pins))
 
 

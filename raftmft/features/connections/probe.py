@@ -35,8 +35,9 @@ class Findings:
     is_applicable: bool = True
 
 
-async def probe(endpoint: Endpoint, settings: Settings | None = None, *, logs_in: bool = True,
-                trial: dict[str, Any] | None = None) -> Findings:
+async def probe(
+    endpoint: Endpoint, settings: Settings | None = None, *, logs_in: bool = True, trial: dict[str, Any] | None = None
+) -> Findings:
     """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails.
 
     An endpoint with a credential process needs the `settings`. An AS2 server gets a request only with a `trial`.
@@ -49,8 +50,12 @@ async def probe(endpoint: Endpoint, settings: Settings | None = None, *, logs_in
     except children.ChildFailed as error:
         raise Failed(str(error)) from None
     failure = result["failed"] or {"step": "", "text": ""}
-    return Findings({one["step"]: safe_text(one["detail"], endpoint) for one in result["passed"]}, failure["step"],
-                    safe_text(failure["text"], endpoint), result["presented"])
+    return Findings(
+        {one["step"]: safe_text(one["detail"], endpoint) for one in result["passed"]},
+        failure["step"],
+        safe_text(failure["text"], endpoint),
+        result["presented"],
+    )
 
 
 async def probe_directory(endpoint: Endpoint, settings: Settings) -> Findings:
@@ -59,8 +64,9 @@ async def probe_directory(endpoint: Endpoint, settings: Settings) -> Findings:
         endpoint = await mounts.mounted(endpoint, settings, is_test=True)
         return await probe(mounts.impatient(endpoint))
     except Failed as error:
-        return Findings(failed=Step.MOUNT.value, error=str(error),
-                        is_applicable=bool(mounts.root_of(endpoint.directory, settings)))
+        return Findings(
+            failed=Step.MOUNT.value, error=str(error), is_applicable=bool(mounts.root_of(endpoint.directory, settings))
+        )
 
 
 def safe_text(text: str, endpoint: Endpoint) -> str:

@@ -24,8 +24,10 @@ def problems_of(connection: Connection, machine: Machine, vault: specs.Opener | 
     with suppress(ValueError):  # any other name would have to be resolved
         objection = allowed_addresses.objection("127.0.0.1" if server.host == "localhost" else server.host)
         if objection and not allowed_addresses.is_listed(machine, server.host, server.port):
-            lines.append(f"{address_text(server.host, server.port)} is {objection}; if that is intended, add it to "
-                         f"{HOSTS_KEY} with raftmft config set")
+            lines.append(
+                f"{address_text(server.host, server.port)} is {objection}; if that is intended, add it to "
+                f"{HOSTS_KEY} with raftmft config set"
+            )
     if (terms := Terms.of(connection.spec)).partner:
         lines += as2.problems_of(terms, machine)
     return lines

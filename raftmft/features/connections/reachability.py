@@ -39,7 +39,8 @@ def may_be_local(machine: Machine, name: str, error: Exception | None) -> bool:
     if not isinstance(error, RemoteError) or connection is None or is_mount(machine, name):
         return False
     return error.step in _BEFORE_LOGIN or (
-        error.step == Step.LOGIN and bool(connection.spec.get("s3_credential_process")))
+        error.step == Step.LOGIN and bool(connection.spec.get("s3_credential_process"))
+    )
 
 
 async def check(node: Node, failure: LocalFailure) -> None:

@@ -57,16 +57,19 @@ def secrets_of(connection: Connection, vault: Opener) -> dict[str, str] | None:
     return None
 
 
-def drafted(before: Connection | None, stored: Mapping[str, str] | None, spec: Fields,
-            secrets: Mapping[str, str | None]) -> Draft:
+def drafted(
+    before: Connection | None, stored: Mapping[str, str] | None, spec: Fields, secrets: Mapping[str, str | None]
+) -> Draft:
     """Checks the complete fields `spec` together with the secrets. Raises ValueError with one line.
 
     A secret that is None is not known to the caller, and is taken from `stored`, the secrets of `before`, if that is
     allowed. A connection may lack secrets only if it has none now, so that a working one never stops.
     """
     if model.lacks_host_key(spec):
-        raise ValueError("an SFTP connection needs the server's host key (--host-key): its SHA256: fingerprint, which "
-                         "you get from the server's operator")
+        raise ValueError(
+            "an SFTP connection needs the server's host key (--host-key): its SHA256: fingerprint, which "
+            "you get from the server's operator"
+        )
     model.check_login(spec, secrets)
     spec = spec | {"secrets": sorted(secrets)}
     if len(json.dumps(spec)) > MAX_SPEC_BYTES:
@@ -77,8 +80,10 @@ def drafted(before: Connection | None, stored: Mapping[str, str] | None, spec: F
     if before is None or stored is None:
         return Draft(spec, None)
     if _recipient(before.spec) != _recipient(spec):
-        raise SecretsNeeded("stored secrets are not reused when the server, the user or what is trusted changes; give "
-                            f"{_listed(unknown)} again")
+        raise SecretsNeeded(
+            "stored secrets are not reused when the server, the user or what is trusted changes; give "
+            f"{_listed(unknown)} again"
+        )
     if lacking := [name for name in unknown if name not in stored]:
         raise SecretsNeeded(f"a secret is not stored yet; give {_listed(lacking)}")
     return Draft(spec, {name: stored[name] for name in unknown} | known)
@@ -119,8 +124,11 @@ def kept_seal(before: Connection | None, stored: Mapping[str, str] | None, draft
     Secrets whose key was lost are not kept for another recipient, because the key may come back.
     """
     if draft.secrets is None:
-        is_same = before is not None and before.spec.get("secrets") == draft.spec["secrets"] and (
-            _recipient(before.spec) == _recipient(draft.spec))
+        is_same = (
+            before is not None
+            and before.spec.get("secrets") == draft.spec["secrets"]
+            and (_recipient(before.spec) == _recipient(draft.spec))
+        )
         return before.sealed if before is not None and is_same else b""
     return before.sealed if before is not None and draft.secrets == stored else None
 
@@ -132,5 +140,11 @@ def _listed(secrets: list[str]) -> str:
 def _recipient(spec: Fields) -> tuple[object, ...]:
     """Returns everything that decides who gets the secrets."""
     server = urls.server_of(spec)
-    return (server.kind, server.host, server.port, server.user, server.uses_tls,
-            *(spec.get(name) or "" for name in _TRUST))
+    return (
+        server.kind,
+        server.host,
+        server.port,
+        server.user,
+        server.uses_tls,
+        *(spec.get(name) or "" for name in _TRUST),
+    )

@@ -27,8 +27,15 @@ MAX_RESOLVE_S = 15
 MAX_PROBE_S = 70
 """The process ends by itself after 60 s, and then reports the step that it had reached."""
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
-REPORT = {"ok": bool, "steps": [{"step": str, "result": str, "detail": str}], "failed_step": str, "error": str,
-          "presented": str, "member": str, "members": [{"member": str, "result": str, "detail": str}]}
+REPORT = {
+    "ok": bool,
+    "steps": [{"step": str, "result": str, "detail": str}],
+    "failed_step": str,
+    "error": str,
+    "presented": str,
+    "member": str,
+    "members": [{"member": str, "result": str, "detail": str}],
+}
 TestEverywhere = Callable[[Endpoint], Awaitable[dict[str, Findings]]]
 
 
@@ -39,14 +46,16 @@ class Busy(Exception):
 class ConnectionTester:
     """Runs the tests of one member."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings,
-                 everywhere: TestEverywhere | None = None) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, settings: Settings, everywhere: TestEverywhere | None = None
+    ) -> None:
         self._machine, self._epoch, self._settings = machine, epoch, settings
         self._everywhere = everywhere
         self._running = 0
 
-    async def test(self, name: str, endpoint: Endpoint, actor: str,
-                   trial: dict[str, Any] | None = None) -> dict[str, Any]:
+    async def test(
+        self, name: str, endpoint: Endpoint, actor: str, trial: dict[str, Any] | None = None
+    ) -> dict[str, Any]:
         """Records the test in the audit log, runs it, and returns a REPORT. `endpoint` has no addresses yet.
 
         Raises Busy, Failed if the test process fails, or RaftmftError if the test cannot be recorded.
@@ -68,12 +77,23 @@ class ConnectionTester:
     async def _test_directory(self, endpoint: Endpoint) -> dict[str, Any]:
         """The steps are those of the member that decides the result."""
         me = self._settings.name
-        found = await self._everywhere(endpoint) if self._everywhere else {
-            me: await probe_directory(endpoint, self._settings)}
+        found = (
+            await self._everywhere(endpoint)
+            if self._everywhere
+            else {me: await probe_directory(endpoint, self._settings)}
+        )
         decisive = min(found, key=lambda name: (not found[name].is_applicable, not found[name].failed, name != me))
-        return self._report(endpoint, found[decisive]) | {"member": decisive, "members": [
-            {"member": name, "result": SKIPPED if not one.is_applicable else FAILED if one.failed else PASSED,
-             "detail": one.error or one.passed[Step.DIRECTORY]} for name, one in sorted(found.items())]}
+        return self._report(endpoint, found[decisive]) | {
+            "member": decisive,
+            "members": [
+                {
+                    "member": name,
+                    "result": SKIPPED if not one.is_applicable else FAILED if one.failed else PASSED,
+                    "detail": one.error or one.passed[Step.DIRECTORY],
+                }
+                for name, one in sorted(found.items())
+            ],
+        }
 
     async def _findings(self, endpoint: Endpoint, trial: dict[str, Any] | None) -> Findings:
         try:
@@ -82,8 +102,10 @@ class ConnectionTester:
         except Failed as error:
             return Findings(failed=Step.RESOLVE.value, error=str(error))
         except trio.TooSlowError:
-            return Findings(failed=Step.RESOLVE.value, error=f"{endpoint.host} was not resolved within {MAX_RESOLVE_S} "
-                                                             "s; check this member's DNS settings")
+            return Findings(
+                failed=Step.RESOLVE.value,
+                error=f"{endpoint.host} was not resolved within {MAX_RESOLVE_S} s; check this member's DNS settings",
+            )
         with trio.move_on_after(MAX_PROBE_S):
             findings = await probe(endpoint, self._settings, trial=trial)
             route = Route(endpoint.addresses, endpoint.proxy)
@@ -98,6 +120,12 @@ class ConnectionTester:
             return {"step": step, "result": result, "detail": findings.passed.get(step, "")}
 
         steps = [step.value for step in Step if step in endpoint.steps or step == findings.failed != Step.TRANSFER]
-        return {"ok": not findings.error and not findings.failed, "steps": list(map(outcome, steps)),
-                "failed_step": findings.failed, "error": findings.error, "presented": findings.presented,
-                "member": self._settings.name, "members": []}
+        return {
+            "ok": not findings.error and not findings.failed,
+            "steps": list(map(outcome, steps)),
+            "failed_step": findings.failed,
+            "error": findings.error,
+            "presented": findings.presented,
+            "member": self._settings.name,
+            "members": [],
+        }

@@ -15,20 +15,26 @@ from raftmft.text.addresses import host_of
 
 FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH, s3://BUCKET/PREFIX or an absolute directory"
 FTP_PORT, IMPLICIT_TLS_PORT = 21, 990
-_WORDING = {urls.FORMS: FORMS, "the location": "the URL", "of location": "of URL",
-            "--sftp-password-file": "--password-file"}
+_WORDING = {
+    urls.FORMS: FORMS,
+    "the location": "the URL",
+    "of location": "of URL",
+    "--sftp-password-file": "--password-file",
+}
 
 
 def kind_of(url: str, as2_partner: str | None = None) -> str:
     """Returns SFTP, FTPS, S3, DIRECTORY or AS2. Without a partner, an HTTP URL is a bucket. Raises ValueError."""
     if url.lower().startswith("ftp:"):
-        raise ValueError("plain FTP sends passwords and files unencrypted and is not supported; write ftps:// if the "
-                         "server offers TLS, or ask its operator for FTPS or SFTP")
+        raise ValueError(
+            "plain FTP sends passwords and files unencrypted and is not supported; write ftps:// if the "
+            "server offers TLS, or ask its operator for FTPS or SFTP"
+        )
     if re.match(r"(?i)(smb|cifs|nfs):|//|\\\\", url):
         raise ValueError("mount the share on the members' hosts, and give the mounted directory, like /mnt/nas/in")
     is_ftps = re.match(r"(?i)ftpe?s://", url)
     try:
-        kind = urls.kind_of(f"sftp://{url[is_ftps.end():]}" if is_ftps else url)
+        kind = urls.kind_of(f"sftp://{url[is_ftps.end() :]}" if is_ftps else url)
     except ConfigError as error:
         raise _reworded(error) from None
     if as2_partner and re.match(r"(?i)https?:", url):
@@ -55,9 +61,14 @@ def server_of(spec: Mapping[str, Any]) -> Endpoint:
     if is_explicit and is_implicit:
         raise ValueError("ftpes:// means explicit TLS; write ftps://, or omit --implicit-tls")
     return Endpoint(
-        kind=kind, host=server.host, port=server.port, addresses=[], user=server.user,
+        kind=kind,
+        host=server.host,
+        port=server.port,
+        addresses=[],
+        user=server.user,
         directory="" if server.path == "." else server.path,
-        is_implicit_tls=kind == FTPS and not is_explicit and (is_implicit or server.port == IMPLICIT_TLS_PORT))
+        is_implicit_tls=kind == FTPS and not is_explicit and (is_implicit or server.port == IMPLICIT_TLS_PORT),
+    )
 
 
 def web_server_of(url: str) -> Endpoint:
@@ -73,8 +84,15 @@ def web_server_of(url: str) -> Endpoint:
     if parts.password is not None:
         raise ValueError("the URL must not contain a password; give it with --password-file")
     target = quote((parts.path or "/") + (parts.query and f"?{parts.query}"), safe="%/:=&?+!$,;'@()*[]")
-    return Endpoint(kind=AS2, host=host, port=parts.port or (443 if uses_tls else 80), addresses=[], user=user,
-                    directory=target, uses_tls=uses_tls)
+    return Endpoint(
+        kind=AS2,
+        host=host,
+        port=parts.port or (443 if uses_tls else 80),
+        addresses=[],
+        user=user,
+        directory=target,
+        uses_tls=uses_tls,
+    )
 
 
 def directory_of(url: str) -> Endpoint:
@@ -90,9 +108,19 @@ def directory_of(url: str) -> Endpoint:
 
 def _bucket(url: str, spec: Mapping[str, Any]) -> Endpoint:
     bucket = urls.bucket_of(url, *(spec.get(f"s3_{name}", "") for name in urls.BUCKET_OPTIONS))
-    return Endpoint(kind=S3, host=bucket.host, port=bucket.port, addresses=[], directory=bucket.prefix.rstrip("/"),
-                    bucket=bucket.name, region=bucket.region, is_path_style=not bucket.is_virtual,
-                    uses_tls=bucket.is_tls, sse=bucket.sse, sse_kms_key_id=bucket.sse_kms_key_id)
+    return Endpoint(
+        kind=S3,
+        host=bucket.host,
+        port=bucket.port,
+        addresses=[],
+        directory=bucket.prefix.rstrip("/"),
+        bucket=bucket.name,
+        region=bucket.region,
+        is_path_style=not bucket.is_virtual,
+        uses_tls=bucket.is_tls,
+        sse=bucket.sse,
+        sse_kms_key_id=bucket.sse_kms_key_id,
+    )
 
 
 def _reworded(error: ConfigError) -> ValueError:

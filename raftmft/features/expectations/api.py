@@ -44,33 +44,79 @@ WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", 
 
 _FILTER = "one of these texts; summary:, description:, category:, location: or kind: before a text searches only there"
 _IMPORT_FIELDS = (
-    Field("holiday_file", "text", "further holidays: the text of an iCalendar file, or one holiday on each line",
-          most=MAX_HOLIDAY_FILE_CHARS),
+    Field(
+        "holiday_file",
+        "text",
+        "further holidays: the text of an iCalendar file, or one holiday on each line",
+        most=MAX_HOLIDAY_FILE_CHARS,
+    ),
     Field("holiday_include", "texts", f"take only the entries of holiday_file that contain {_FILTER}"),
-    Field("holiday_exclude", "texts", "leave out the entries of holiday_file that contain one of these texts"))
-_BODY = (*fields_of(model.Expectation), *_IMPORT_FIELDS,
-         Field("dry_run", "flag", "only check the request and describe its result"))
-MISS = {"id": int, "name": str, "user": str, "deadline": str, "text": str, "state": str, "resolved": (str, None),
-        "resolution": str, "file": str}
+    Field("holiday_exclude", "texts", "leave out the entries of holiday_file that contain one of these texts"),
+)
+_BODY = (
+    *fields_of(model.Expectation),
+    *_IMPORT_FIELDS,
+    Field("dry_run", "flag", "only check the request and describe its result"),
+)
+MISS = {
+    "id": int,
+    "name": str,
+    "user": str,
+    "deadline": str,
+    "text": str,
+    "state": str,
+    "resolved": (str, None),
+    "resolution": str,
+    "file": str,
+}
 EXPECTATION = {
-    "name": str, **{name: [str] if value == [] else type(value)
-                    for name, value in model.Expectation.defaults().items()},
-    "when": str, "state": str, "files": int, "expected_names": str, "opens": (str, None), "deadline": (str, None),
-    "deadline_local": str, "last_file": str, "last_arrival": (str, None), "open_misses": int, "missed": int,
-    "problems": [str]}
-_DETAILS = {"next_deadlines": [{"time": str, "local": str}],
-            "current_files": [{"file": str, "size": int, "time": str}], "business_days": [str], "warnings": [str]}
-_SET = {"warnings": [str], "deadline": (str, None), "deadline_local": str, "expected_names": str,
-        "holiday_import": (holiday_report.IMPORT, None)}
-_LIST = PagedList("expectations", "expectation_progress", EXPECTED_FILES, of_user=expectations_of, orders={
-    "state": f"NOT (name IN (SELECT name FROM misses WHERE state = 'open') OR {IS_TROUBLED})"})
+    "name": str,
+    **{name: [str] if value == [] else type(value) for name, value in model.Expectation.defaults().items()},
+    "when": str,
+    "state": str,
+    "files": int,
+    "expected_names": str,
+    "opens": (str, None),
+    "deadline": (str, None),
+    "deadline_local": str,
+    "last_file": str,
+    "last_arrival": (str, None),
+    "open_misses": int,
+    "missed": int,
+    "problems": [str],
+}
+_DETAILS = {
+    "next_deadlines": [{"time": str, "local": str}],
+    "current_files": [{"file": str, "size": int, "time": str}],
+    "business_days": [str],
+    "warnings": [str],
+}
+_SET = {
+    "warnings": [str],
+    "deadline": (str, None),
+    "deadline_local": str,
+    "expected_names": str,
+    "holiday_import": (holiday_report.IMPORT, None),
+}
+_LIST = PagedList(
+    "expectations",
+    "expectation_progress",
+    EXPECTED_FILES,
+    of_user=expectations_of,
+    orders={"state": f"NOT (name IN (SELECT name FROM misses WHERE state = 'open') OR {IS_TROUBLED})"},
+)
 
 
 class ExpectationsApi:
     """The operations behind `raftmft expect`. `clock` returns the Unix time in milliseconds."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, clock: Callable[[], int] = now_ms,
-                 troubled: Callable[[], Collection[str]] = tuple) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        clock: Callable[[], int] = now_ms,
+        troubled: Callable[[], Collection[str]] = tuple,
+    ) -> None:
         self._troubled = troubled
         self._machine, self._epoch, self._clock = state.machine, epoch, clock
         self._expectations = state.machine.expectations
@@ -79,30 +125,79 @@ class ExpectationsApi:
         """Returns the operations."""
         every, one, most_bytes = f"{V1}/expectations", f"{V1}/expectations/{{name}}", 4 * MAX_HOLIDAY_FILE_CHARS
         return [
-            Operation("GET", every, "List the expectations with their states", self._list,
-                      {"expectations": [EXPECTATION]}, query=_LIST.fields),
-            Operation("POST", every, "Add an expectation", self._set, _SET, OPERATOR, most_bytes=most_bytes,
-                      body=(Field("name", "text", "the new expectation's name", required=True), *_BODY)),
-            Operation("GET", one, "Show an expectation with its next deadlines and current files", self._show,
-                      EXPECTATION | _DETAILS),
-            Operation("PATCH", one, "Change the given fields of an expectation", self._set, _SET, OPERATOR,
-                      body=_BODY, most_bytes=most_bytes),
+            Operation(
+                "GET",
+                every,
+                "List the expectations with their states",
+                self._list,
+                {"expectations": [EXPECTATION]},
+                query=_LIST.fields,
+            ),
+            Operation(
+                "POST",
+                every,
+                "Add an expectation",
+                self._set,
+                _SET,
+                OPERATOR,
+                most_bytes=most_bytes,
+                body=(Field("name", "text", "the new expectation's name", required=True), *_BODY),
+            ),
+            Operation(
+                "GET",
+                one,
+                "Show an expectation with its next deadlines and current files",
+                self._show,
+                EXPECTATION | _DETAILS,
+            ),
+            Operation(
+                "PATCH",
+                one,
+                "Change the given fields of an expectation",
+                self._set,
+                _SET,
+                OPERATOR,
+                body=_BODY,
+                most_bytes=most_bytes,
+            ),
             Operation("DELETE", one, "Remove an expectation and its misses", self._remove, {}, OPERATOR),
-            Operation("GET", f"{V1}/impact/expect-remove",
-                      "Preview the effects of `raftmft expect remove`, without changing anything", self._preview, SHAPE,
-                      OPERATOR, query=(Field("name", "text", "the expectation's name", required=True),)),
-            Operation("GET", f"{V1}/misses", "List the misses of expected files, newest first", self._misses,
-                      {"misses": [MISS], "more": bool}, query=(
-                          Field("state", "text", "only misses in this state", choices=MISS_STATES),
-                          Field("name", "text", "only misses of this expectation"),
-                          Field("user", "text", "only misses that concern this user"),
-                          Field("since", "time", "only misses whose deadline is at or after this time"),
-                          Field("until", "time", "only misses whose deadline is before this time"),
-                          Field("before", "whole", "only misses before this id"), limit_field("misses", 100))),
-            Operation("POST", f"{V1}/misses/dismiss", "Close misses whose files are no longer expected", self._dismiss,
-                      {"dismissed": int}, OPERATOR, body=(
-                          Field("id", "whole", "the id of a miss", low=1),
-                          Field("name", "text", "instead of id: select all open misses of this expectation"))),
+            Operation(
+                "GET",
+                f"{V1}/impact/expect-remove",
+                "Preview the effects of `raftmft expect remove`, without changing anything",
+                self._preview,
+                SHAPE,
+                OPERATOR,
+                query=(Field("name", "text", "the expectation's name", required=True),),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/misses",
+                "List the misses of expected files, newest first",
+                self._misses,
+                {"misses": [MISS], "more": bool},
+                query=(
+                    Field("state", "text", "only misses in this state", choices=MISS_STATES),
+                    Field("name", "text", "only misses of this expectation"),
+                    Field("user", "text", "only misses that concern this user"),
+                    Field("since", "time", "only misses whose deadline is at or after this time"),
+                    Field("until", "time", "only misses whose deadline is before this time"),
+                    Field("before", "whole", "only misses before this id"),
+                    limit_field("misses", 100),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/misses/dismiss",
+                "Close misses whose files are no longer expected",
+                self._dismiss,
+                {"dismissed": int},
+                OPERATOR,
+                body=(
+                    Field("id", "whole", "the id of a miss", low=1),
+                    Field("name", "text", "instead of id: select all open misses of this expectation"),
+                ),
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -117,17 +212,22 @@ class ExpectationsApi:
         warnings, business_days = [], []
         if progress.deadline_ms and not _zone_problems(expectation.spec):
             schedule = Schedule(expectation.spec)
-            upcoming = [{"time": iso(moment), "local": schedule.label(moment)}
-                        for moment in schedule.upcoming(progress.deadline_ms - 1, MAX_SHOWN_DEADLINES)]
+            upcoming = [
+                {"time": iso(moment), "local": schedule.label(moment)}
+                for moment in schedule.upcoming(progress.deadline_ms - 1, MAX_SHOWN_DEADLINES)
+            ]
             warnings = holiday_report.warnings(expectation.spec, self._clock())
             if "offset_days" in expectation.spec:
                 business_days = [WEEKDAYS[day] for day in sorted(schedule.business_days())]
         files = self._expectations.collection.waiting(expectation.name, MAX_SHOWN_FILES) or [
-            (one.file, one.size, one.time_ms)
-            for one in self._expectations.deadlines.counted(progress, MAX_SHOWN_FILES)]
+            (one.file, one.size, one.time_ms) for one in self._expectations.deadlines.counted(progress, MAX_SHOWN_FILES)
+        ]
         return self._shown(expectation, self._machine.catalog.has) | {
-            "next_deadlines": upcoming, "business_days": business_days, "warnings": warnings,
-            "current_files": [{"file": file, "size": size, "time": iso(time_ms)} for file, size, time_ms in files]}
+            "next_deadlines": upcoming,
+            "business_days": business_days,
+            "warnings": warnings,
+            "current_files": [{"file": file, "size": size, "time": iso(time_ms)} for file, size, time_ms in files],
+        }
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -148,11 +248,17 @@ class ExpectationsApi:
             raise Rejected(Code.EXISTS, f"the expectation {name} already exists")
         if not is_dry_run and (before is None or spec != before.spec):
             await self._epoch.value(command)
-        return {"warnings": [*references.problems(terms, exists), *self._warnings(terms),
-                             *holiday_report.warnings(spec, self._clock(), file)],
-                "deadline": iso_or_none(command.deadline_ms), "deadline_local": command.label,
-                "expected_names": command.names or terms.names,
-                "holiday_import": file and holiday_report.described(file)}
+        return {
+            "warnings": [
+                *references.problems(terms, exists),
+                *self._warnings(terms),
+                *holiday_report.warnings(spec, self._clock(), file),
+            ],
+            "deadline": iso_or_none(command.deadline_ms),
+            "deadline_local": command.label,
+            "expected_names": command.names or terms.names,
+            "holiday_import": file and holiday_report.described(file),
+        }
 
     async def _remove(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])
@@ -162,8 +268,10 @@ class ExpectationsApi:
         name, impact = (await self._known(call.query["name"])).name, Impact()
         if misses := len(self._expectations.history.page(name=name)):
             impact.count("misses", Amount(misses))
-            impact.lines.append(f"Deletes its history of {counted(misses, 'miss', 'misses')} "
-                                f"({self._expectations.history.open_count(name)} open). The audit log keeps them.")
+            impact.lines.append(
+                f"Deletes its history of {counted(misses, 'miss', 'misses')} "
+                f"({self._expectations.history.open_count(name)} open). The audit log keeps them."
+            )
         return impact.document()
 
     async def _misses(self, call: Call) -> Any:
@@ -194,13 +302,18 @@ class ExpectationsApi:
         """Returns lines about what is valid but probably not meant."""
         is_temporary = self._machine.namespace.fresh.is_temporary
         patterns = [one for one in terms.names.split(",") if not one.startswith("!") and "\\" not in one]
-        lines = [f"{one} is a temporary name (see the option upload.temporary_names), and such files never count"
-                 for one in patterns if is_temporary(bytes_of(one))]
+        lines = [
+            f"{one} is a temporary name (see the option upload.temporary_names), and such files never count"
+            for one in patterns
+            if is_temporary(bytes_of(one))
+        ]
         if terms.user and terms.folder.startswith("/:") and (profile := self._machine.profiles.get(terms.user)):
             folder = terms.folder[2:].partition("/")[0]
             if all(mount.folder != folder for mount in profile.view.mounts.values()):
-                lines.append(f"{terms.user} has no access to the folder {folder}, so only files that a rule delivers "
-                             "there can count")
+                lines.append(
+                    f"{terms.user} has no access to the folder {folder}, so only files that a rule delivers "
+                    "there can count"
+                )
         folders, users = ([one] if one else [] for one in (terms.folder, terms.user))
         return [*lines, *selection.warnings(terms.path, folders, users, self._machine.namespace)]
 
@@ -214,19 +327,37 @@ class ExpectationsApi:
         for _, _, deadline_ms in self._expectations.collection.waiting(name, 1):
             label = iso(deadline_ms) if _zone_problems(spec) else Schedule(spec).label(deadline_ms)
         return {
-            "name": name, **model.Expectation.defaults(), **spec, "when": deadlines_text(spec),
-            "state": state_of(terms, progress, open_misses), "files": progress.files,
-            "expected_names": progress.names or terms.names, "opens": iso_or_none(progress.opens_ms),
-            "deadline": iso_or_none(deadline_ms), "deadline_local": label, "last_file": progress.last_file,
-            "last_arrival": iso_or_none(progress.last_ms), "open_misses": open_misses, "missed": progress.missed,
-            "problems": problems}
+            "name": name,
+            **model.Expectation.defaults(),
+            **spec,
+            "when": deadlines_text(spec),
+            "state": state_of(terms, progress, open_misses),
+            "files": progress.files,
+            "expected_names": progress.names or terms.names,
+            "opens": iso_or_none(progress.opens_ms),
+            "deadline": iso_or_none(deadline_ms),
+            "deadline_local": label,
+            "last_file": progress.last_file,
+            "last_arrival": iso_or_none(progress.last_ms),
+            "open_misses": open_misses,
+            "missed": progress.missed,
+            "problems": problems,
+        }
 
 
 def shown_miss(miss: Miss) -> dict[str, Any]:
     """Returns a miss in the form MISS."""
-    return {"id": miss.id, "name": miss.name, "user": miss.user, "deadline": iso(miss.deadline_ms), "text": miss.text,
-            "state": miss.state, "resolved": iso_or_none(miss.resolved_ms), "resolution": miss.resolution,
-            "file": miss.file}
+    return {
+        "id": miss.id,
+        "name": miss.name,
+        "user": miss.user,
+        "deadline": iso(miss.deadline_ms),
+        "text": miss.text,
+        "state": miss.state,
+        "resolved": iso_or_none(miss.resolved_ms),
+        "resolution": miss.resolution,
+        "file": miss.file,
+    }
 
 
 def _spec(before: Fields, body: Fields, moment_ms: int) -> tuple[Fields, HolidayFile | None]:

@@ -34,27 +34,46 @@ class Problems(NamedTuple):
 def expectation_checks(state: ReplicatedState) -> ItemChecks[Problems]:
     """Returns the checks that find broken expectations and holiday calendars that run out."""
     machine = state.machine
-    return ItemChecks("expectations", "expect", state, (ExpectationSet,), machine.expectations.store.names,
-                      lambda: partial(_problems, machine, datetime.fromtimestamp(now_ms() // 1000, UTC).date()))
+    return ItemChecks(
+        "expectations",
+        "expect",
+        state,
+        (ExpectationSet,),
+        machine.expectations.store.names,
+        lambda: partial(_problems, machine, datetime.fromtimestamp(now_ms() // 1000, UTC).date()),
+    )
 
 
 def entries(machine: Machine, problems: Mapping[str, Problems]) -> list[Entry]:
     """Returns at most one entry of each kind."""
-    return [*_missed_files(machine), *_broken_expectations([name for name, one in problems.items() if one.is_broken]),
-            *_ending_calendars({name: one.calendar_end for name, one in problems.items() if one.calendar_end})]
+    return [
+        *_missed_files(machine),
+        *_broken_expectations([name for name, one in problems.items() if one.is_broken]),
+        *_ending_calendars({name: one.calendar_end for name, one in problems.items() if one.calendar_end}),
+    ]
 
 
 def calendar_expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
     """Yields the holiday calendars of enabled expectations that end by about this time."""
     until = datetime.fromtimestamp(until_ms // 1000, UTC).date()
     for holidays, names in view.rows(
-            "SELECT json_extract(spec, '$.holidays') AS days, json_group_array(name) FROM expectations WHERE "
-            "days != '[]' AND json_extract(spec, '$.enabled') IS NOT 0 GROUP BY days", level=EXPECTED_FILES):
+        "SELECT json_extract(spec, '$.holidays') AS days, json_group_array(name) FROM expectations WHERE "
+        "days != '[]' AND json_extract(spec, '$.enabled') IS NOT 0 GROUP BY days",
+        level=EXPECTED_FILES,
+    ):
         if last := ending(json.loads(holidays), until):
             end_ms = 1000 * int(datetime.fromisoformat(last).replace(tzinfo=UTC).timestamp()) + DAY_MS
             for name in json.loads(names):
-                yield Expiry("calendar", "expectation", name, "holiday calendar", end_ms, "Add the later holidays.",
-                             command_for("expect set", name), is_quiet=True)
+                yield Expiry(
+                    "calendar",
+                    "expectation",
+                    name,
+                    "holiday calendar",
+                    end_ms,
+                    "Add the later holidays.",
+                    command_for("expect set", name),
+                    is_quiet=True,
+                )
 
 
 def _problems(machine: Machine, today: date, name: str) -> Problems | None:
@@ -67,9 +86,14 @@ def _problems(machine: Machine, today: date, name: str) -> Problems | None:
 
 def _ending_calendars(ends: Mapping[str, str]) -> Iterator[Entry]:
     if ends:
-        yield Entry("expiring-holidays", len(ends),
-                    f"The holiday calendar of {named('expectation', ends)} has no dates after {max(ends.values())}, so "
-                    "later holidays cause misses.", command_for("expect show", next(iter(ends))), only(ends))
+        yield Entry(
+            "expiring-holidays",
+            len(ends),
+            f"The holiday calendar of {named('expectation', ends)} has no dates after {max(ends.values())}, so "
+            "later holidays cause misses.",
+            command_for("expect show", next(iter(ends))),
+            only(ends),
+        )
 
 
 def _missed_files(machine: Machine) -> Iterator[Entry]:
@@ -77,12 +101,22 @@ def _missed_files(machine: Machine) -> Iterator[Entry]:
         misses = machine.expectations.open_misses(MAX_MISSES_EXAMINED)
         newest = f"{misses[0].name}: {clipped_error(misses[0].text)}"
         text = f"Expectation {newest}" if count == 1 else f"{count} misses are open. The latest is of {newest}"
-        yield Entry("missed-files", count, text, "raftmft expect misses --state open",
-                    only({miss.name for miss in misses}) if count == len(misses) else "", FILES_MISSING)
+        yield Entry(
+            "missed-files",
+            count,
+            text,
+            "raftmft expect misses --state open",
+            only({miss.name for miss in misses}) if count == len(misses) else "",
+            FILES_MISSING,
+        )
 
 
 def _broken_expectations(names: Sequence[str]) -> Iterator[Entry]:
     if names:
-        yield Entry("broken-expectations", len(names),
-                    f"The user or folder of {named('expectation', names)} does not exist.",
-                    command_for("expect show", names[0]), only(names))
+        yield Entry(
+            "broken-expectations",
+            len(names),
+            f"The user or folder of {named('expectation', names)} does not exist.",
+            command_for("expect show", names[0]),
+            only(names),
+        )

@@ -53,11 +53,14 @@ def _plan_one(plan: Plan, name: str, given: Fields, present: records.Expectation
     check_level(spec, plan.stored.level)
     check_no_rename_undone(plan, present and present.spec, spec)
     if present is None or spec != present.spec:
-        plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms,
-                                                 plan.actor))
+        plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms, plan.actor))
         defaults = Expectation.defaults()
-        plan.describe("change" if present else "add", KIND, name,
-                      differences(defaults | (present.spec if present else {}), defaults | spec, is_new=not present))
+        plan.describe(
+            "change" if present else "add",
+            KIND,
+            name,
+            differences(defaults | (present.spec if present else {}), defaults | spec, is_new=not present),
+        )
         if present is None or spec["holidays"] != present.spec["holidays"]:
             for line in holiday_report.warnings(spec, plan.now_ms):
                 plan.warn(f"{KIND} {name}: {line}")
@@ -69,8 +72,9 @@ def _report_missing(plan: Plan, name: str, terms: records.Terms, *, is_listed: b
         if plan.exists(kind, missing):
             continue
         if plan.stored.catalog.has(kind, missing):
-            plan.lose(f"remove {kind} {missing}",
-                      [f"{KIND} {name} names it; without it, {references.consequence(terms)}"])
+            plan.lose(
+                f"remove {kind} {missing}", [f"{KIND} {name} names it; without it, {references.consequence(terms)}"]
+            )
         elif is_listed:
             plan.warn(f"{KIND} {name}: {kind} {missing} does not exist, so {references.consequence(terms)}")
 

@@ -35,8 +35,11 @@ COUNTERS = {
 class ExpectationsFeature(Feature):
     """The state machine follows the arrivals. The leader proposes the deadlines."""
 
-    sections = {"expectations": Section(Expectation, "expected files, by name", document.export_expectations,
-                                        level=EXPECTED_FILES)}
+    sections = {
+        "expectations": Section(
+            Expectation, "expected files, by name", document.export_expectations, level=EXPECTED_FILES
+        )
+    }
     exported_tables = ("expectations",)
     panel = "expectations"
     gauges, counters = GAUGES, COUNTERS
@@ -63,11 +66,16 @@ class ExpectationsFeature(Feature):
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         expectations = self._machine.expectations
-        return {"misses_open": expectations.open_count(), "misses": expectations.total_count(),
-                "expectations_broken": count_of(status, "broken-expectations")}
+        return {
+            "misses_open": expectations.open_count(),
+            "misses": expectations.total_count(),
+            "expectations_broken": count_of(status, "broken-expectations"),
+        }
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
         if overdue := [name async for name in Walk().over(machine.expectations.deadlines.passed(now_ms))]:
-            impact.lines.append(f"Checks the past deadlines of {counted(len(overdue), 'expectation')} "
-                                f"({some_of(overdue)}). Files that arrived after the backup are reported as missed.")
+            impact.lines.append(
+                f"Checks the past deadlines of {counted(len(overdue), 'expectation')} "
+                f"({some_of(overdue)}). Files that arrived after the backup are reported as missed."
+            )

@@ -20,20 +20,35 @@ MIN_CALENDAR_MONTHS = 4
 """Dates in fewer months are one-time closures, which nobody needs to renew."""
 MAX_LISTED_LEFT_OUT, MAX_NAMES_OF_A_DAY, MAX_NAMED_KINDS = 1000, 3, 5
 _ROW = {"day": str, "name": str, "kind": str}
-IMPORT = {"summary": [str], "first": (str, None), "last": (str, None), "taken": [_ROW],
-          "left_out": [_ROW | {"reason": str}], "left_out_count": int, "past_count": int}
+IMPORT = {
+    "summary": [str],
+    "first": (str, None),
+    "last": (str, None),
+    "taken": [_ROW],
+    "left_out": [_ROW | {"reason": str}],
+    "left_out_count": int,
+    "past_count": int,
+}
 
 
 def described(file: HolidayFile) -> dict[str, Any]:
     """Returns an import in the form IMPORT."""
     dates = [day for day in file.taken if is_date(day)]
     return {
-        "summary": _summary(file, dates), "first": min(dates, default=None), "last": max(dates, default=None),
-        "taken": [{"day": day, "name": _some(entry.name for entry in entries),
-                   "kind": _some(entry.kind for entry in entries)} for day, entries in file.taken.items()],
-        "left_out": [{"day": _days_text(entry), "name": entry.name, "kind": entry.kind, "reason": entry.reason}
-                     for entry in file.left_out[:MAX_LISTED_LEFT_OUT]],
-        "left_out_count": len(file.left_out), "past_count": file.past}
+        "summary": _summary(file, dates),
+        "first": min(dates, default=None),
+        "last": max(dates, default=None),
+        "taken": [
+            {"day": day, "name": _some(entry.name for entry in entries), "kind": _some(entry.kind for entry in entries)}
+            for day, entries in file.taken.items()
+        ],
+        "left_out": [
+            {"day": _days_text(entry), "name": entry.name, "kind": entry.kind, "reason": entry.reason}
+            for entry in file.left_out[:MAX_LISTED_LEFT_OUT]
+        ],
+        "left_out_count": len(file.left_out),
+        "past_count": file.past,
+    }
 
 
 def ending(holidays: Sequence[str], today: date, *, min_months: int = MIN_CALENDAR_MONTHS) -> str:
@@ -50,19 +65,27 @@ def warnings(spec: Fields, now_ms: int, file: HolidayFile | None = None) -> list
         return []
     schedule = Schedule(spec)
     today, weekdays = schedule.day_of(now_ms), schedule.business_days()
-    lines = [f"the filter '{clipped(text, 60)}' matches nothing in the holiday file"
-             for text in (file.unused_filters if file else ())]
-    days_off = {year: sum(day.weekday() in weekdays for day in dates_in_year(spec["holidays"], year))
-                for year in (today.year, today.year + 1)}
+    lines = [
+        f"the filter '{clipped(text, 60)}' matches nothing in the holiday file"
+        for text in (file.unused_filters if file else ())
+    ]
+    days_off = {
+        year: sum(day.weekday() in weekdays for day in dates_in_year(spec["holidays"], year))
+        for year in (today.year, today.year + 1)
+    }
     year = max(days_off, key=days_off.__getitem__)
     if days_off[year] > MAX_PLAUSIBLE_WEEKS * len(weekdays):
-        lines.append(f"{days_off[year]} working days of {year} are holidays, which is unusually many, and no file is "
-                     "expected on them; to select fewer, import the calendar with --holiday-include or "
-                     "--holiday-exclude, and preview it with --dry-run")
+        lines.append(
+            f"{days_off[year]} working days of {year} are holidays, which is unusually many, and no file is "
+            "expected on them; to select fewer, import the calendar with --holiday-include or "
+            "--holiday-exclude, and preview it with --dry-run"
+        )
     has_only_dates = file is not None and all(map(is_date, file.taken))
     if last := ending(spec["holidays"], today, min_months=1 if has_only_dates else MIN_CALENDAR_MONTHS):
-        lines.append(f"the holiday calendar {'ended' if last < today.isoformat() else 'ends'} on {last}, so later "
-                     "holidays cause misses; import a newer one with raftmft expect set --holiday-file")
+        lines.append(
+            f"the holiday calendar {'ended' if last < today.isoformat() else 'ends'} on {last}, so later "
+            "holidays cause misses; import a newer one with raftmft expect set --holiday-file"
+        )
     return lines
 
 
@@ -74,8 +97,11 @@ def _summary(file: HolidayFile, dates: list[str]) -> list[str]:
     kinds = Counter(kind for entries in file.taken.values() for kind in {entry.kind for entry in entries} if kind)
     if len(kinds) > 1:
         common = sorted(kinds.items(), key=lambda item: (-item[1], item[0]))[:MAX_NAMED_KINDS]
-        lines.append("days by kind: " + ", ".join(f"{kind} ({count})" for kind, count in common)
-                     + ", and others" * (len(kinds) > MAX_NAMED_KINDS))
+        lines.append(
+            "days by kind: "
+            + ", ".join(f"{kind} ({count})" for kind, count in common)
+            + ", and others" * (len(kinds) > MAX_NAMED_KINDS)
+        )
     reasons = Counter(entry.reason for entry in file.left_out) + Counter({"more than a year old": file.past})
     if reasons:
         lines.append("entries left out: " + ", ".join(f"{count} {reason}" for reason, count in reasons.most_common()))

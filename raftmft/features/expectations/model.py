@@ -67,6 +67,7 @@ def times_of(text: str) -> str:
 
 def days_of(text: str) -> str:
     """Reads days of the week, like "mon-fri" or "Saturday, Sunday". Returns "" for all seven."""
+
     def number(name: str) -> int:
         found = [at for at, day in enumerate(_DAY_NAMES) if len(name) > 1 and day.startswith(name)]
         if not found:
@@ -106,8 +107,9 @@ def _offset(text: str) -> int:
 
 
 def _optional(read: Callable[[str], Any], nothing: Any = "") -> values.Read:
-    return values.from_text(lambda text: nothing if text.lower() in ("", "none") else read(text), values.SCALAR,
-                            values.STRINGS)
+    return values.from_text(
+        lambda text: nothing if text.lower() in ("", "none") else read(text), values.SCALAR, values.STRINGS
+    )
 
 
 _Period = Annotated[int, Field(ge=0, le=MAX_PERIOD_S), _optional(spelling.seconds_in, 0)]
@@ -119,35 +121,47 @@ class Expectation(Resource):
     unknown: ClassVar[str] = "an expectation has no field"
 
     names: Annotated[str, Field(max_length=1024), _optional(names_of, "*")] = Field(
-        "*", description="the file names, like orders-*.csv or orders-{{date}}.csv; default: any name")
+        "*", description="the file names, like orders-*.csv or orders-{{date}}.csv; default: any name"
+    )
     folder: Annotated[Text, _optional(location_of)] = Field(
-        "", description="where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or "
-                        "/USER/path")
+        "", description="where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or /USER/path"
+    )
     path: selection.SelectedPath = Field(
-        "", description=f"the directory in which the files arrive, including subdirectories: {selection.PATH_HELP}")
+        "", description=f"the directory in which the files arrive, including subdirectories: {selection.PATH_HELP}"
+    )
     exclude: selection.Exclusions = Field([], description=selection.EXCLUDE_HELP)
     user: Annotated[Text, _optional(composed)] = Field("", description="the user who uploads the files")
     by: Annotated[Text, _optional(times_of)] = Field(
-        "", description="the deadline as a time of day, like 06:00, or several separated by commas")
+        "", description="the deadline as a time of day, like 06:00, or several separated by commas"
+    )
     days: Annotated[Text, _optional(days_of)] = Field(
-        "", description="with by: the days of the week, like mon-fri; default: every day")
+        "", description="with by: the days of the week, like mon-fri; default: every day"
+    )
     schedule: ScheduleText = Field("", description=f"instead of by: the deadlines as {FORMS}")
     zone: Annotated[Text, _optional(schedules.zone_of, "UTC")] = Field(
-        "UTC", description="the time zone of the deadlines and holidays, like Europe/Berlin; default: UTC")
+        "UTC", description="the time zone of the deadlines and holidays, like Europe/Berlin; default: UTC"
+    )
     holidays: Annotated[list[Text], Field(max_length=MAX_TEXTS), values.from_texts(holidays_of)] = Field(
-        [], description="days without deadlines, each like 2027-12-24, 12-25, 12-24..12-31, easter+1 or 05-last-mon")
+        [], description="days without deadlines, each like 2027-12-24, 12-25, 12-24..12-31, easter+1 or 05-last-mon"
+    )
     window_s: _Period = Field(
-        0, description="seconds before a deadline in which files count for it; 0 means since the previous deadline")
+        0, description="seconds before a deadline in which files count for it; 0 means since the previous deadline"
+    )
     min_count: Annotated[int, Field(ge=1, le=MAX_COUNT), values.READ_WHOLE] = Field(
-        1, description="the number of files that must arrive for each deadline; default: 1")
+        1, description="the number of files that must arrive for each deadline; default: 1"
+    )
     min_bytes: Size = Field(0, description="a smaller file does not count")
     date_offset: Annotated[int, Field(ge=-MAX_DATE_OFFSET, le=MAX_DATE_OFFSET), _optional(_offset, 0)] = Field(
-        0, description="days that are added to the deadline's date for the placeholders; -1 is the day before")
+        0, description="days that are added to the deadline's date for the placeholders; -1 is the day before"
+    )
     offset_days: Annotated[Text, _optional(_offset_days)] = Field(
-        "", description="the days that date_offset counts: calendar (default), business, or days of the week like "
-                        "sun-thu; the last two skip holidays")
+        "",
+        description="the days that date_offset counts: calendar (default), business, or days of the week like "
+        "sun-thu; the last two skip holidays",
+    )
     collect_s: _Period = Field(
-        0, description="instead of deadlines: seconds within which each file must be completely downloaded")
+        0, description="instead of deadlines: seconds within which each file must be completely downloaded"
+    )
     enabled: Flag = Field(True, description="whether the expectation is checked; default: true")
     note: Text = Field("", description="a one-line comment")
 
@@ -184,13 +198,16 @@ def check_level(spec: Fields, level: int) -> None:
 
 def _check(spec: Fields, defaults: Fields) -> None:
     if not (spec["folder"] or spec["user"] or spec["path"].startswith("/")):
-        raise ValueError("an expectation needs a folder, a user, or both; a path like /:FOLDER/ready also names a "
-                         "folder")
+        raise ValueError(
+            "an expectation needs a folder, a user, or both; a path like /:FOLDER/ready also names a folder"
+        )
     for text, _ in selection.contradictions(spec, [spec["folder"]] if spec["folder"] else []):
         raise ValueError(text)
     if sum(bool(spec[field]) for field in _REPLACES) != 1:
-        raise ValueError("an expectation needs exactly one of a time of day (--by), a schedule (--schedule) "
-                         "and a time for collection (--collect-within)")
+        raise ValueError(
+            "an expectation needs exactly one of a time of day (--by), a schedule (--schedule) "
+            "and a time for collection (--collect-within)"
+        )
     if spec["collect_s"] and (unused := [field for field in _DEADLINE_FIELDS if spec[field] != defaults[field]]):
         raise ValueError(f"{unused[0].removesuffix('_s')} applies only to deadlines, not to a time for collection")
     if spec["days"] and not spec["by"]:

@@ -14,9 +14,12 @@ def expectations_of(view: StateView, user: str) -> dict[str, str]:
 
     One that watches a whole folder does not concern those who have only a subdirectory of it.
     """
+
     def names(condition: str, *values: str) -> list[str]:
-        return [name for name, in view.rows(f"SELECT name FROM expectations WHERE {condition}", *values,
-                                            level=EXPECTED_FILES)]
+        return [
+            name
+            for (name,) in view.rows(f"SELECT name FROM expectations WHERE {condition}", *values, level=EXPECTED_FILES)
+        ]
 
     places, reasons = UserPlaces(view, user), {}
     for location in places.locations:

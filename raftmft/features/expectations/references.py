@@ -29,8 +29,11 @@ def consequence(terms: Terms) -> str:
 
 def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
     """Returns one line for each missing user or folder. `exists` takes a kind and a name."""
-    return [f"{kind} {clipped(name, 64)} does not exist, so {consequence(terms)}"
-            for kind, name in references(terms) if not exists(kind, name)]
+    return [
+        f"{kind} {clipped(name, 64)} does not exist, so {consequence(terms)}"
+        for kind, name in references(terms)
+        if not exists(kind, name)
+    ]
 
 
 def is_broken(machine: Machine, one: Expectation) -> bool:
@@ -40,14 +43,18 @@ def is_broken(machine: Machine, one: Expectation) -> bool:
 
 def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[str]:
     """Returns one sentence for each enabled expectation that names a user or folder, with the effect of removing it."""
-    return [f"Expectation {one.name} names {kind} {name}; without that {kind}, {consequence(one.terms)}."
-            for one in expectations if one.terms.enabled and (kind, name) in references(one.terms)]
+    return [
+        f"Expectation {one.name} names {kind} {name}; without that {kind}, {consequence(one.terms)}."
+        for one in expectations
+        if one.terms.enabled and (kind, name) in references(one.terms)
+    ]
 
 
 def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Returns a sentence for each expectation that names a user or folder, or only their number for a manager."""
-    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name),
-                     level=EXPECTED_FILES)
+    rows = view.rows(
+        "SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name), level=EXPECTED_FILES
+    )
     sentences = naming(map(expectation_of, rows), kind, name)
     if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]

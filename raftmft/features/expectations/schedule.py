@@ -137,8 +137,10 @@ def _weekdays_of(schedule: str) -> frozenset[int]:
     day_of_month, _, day_of_week = schedule.split()[-3:]
     if day_of_month not in ("*", "?"):
         return frozenset()
-    noons = (schedules.cron_run(f"0 12 * * {day_of_week}", UTC, _A_MONDAY_MS + day * _DAY_MS, back=False, is_fixed=True)
-             for day in range(7))
+    noons = (
+        schedules.cron_run(f"0 12 * * {day_of_week}", UTC, _A_MONDAY_MS + day * _DAY_MS, back=False, is_fixed=True)
+        for day in range(7)
+    )
     return frozenset((noon_ms - _A_MONDAY_MS) // _DAY_MS % 7 for noon_ms in noons)
 
 

@@ -85,13 +85,16 @@ class ExpectationScheduler:
         passed_ms = store.progress(name).deadline_ms
         if not 0 < passed_ms < now:
             return None
-        later = list(islice(takewhile(lambda moment: moment > passed_ms, schedule.until(now)),
-                            MAX_CAUGHT_UP + MAX_COUNTED_SKIPS))
+        later = list(
+            islice(takewhile(lambda moment: moment > passed_ms, schedule.until(now)), MAX_CAUGHT_UP + MAX_COUNTED_SKIPS)
+        )
         if not (skipped := later[MAX_CAUGHT_UP:]):
             return ExpectationDue(name, expectation.version, passed_ms, *schedule.period_after(passed_ms))
         amount = "at least " * (len(skipped) == MAX_COUNTED_SKIPS) + counted(len(skipped), "deadline")
-        text = (f"{amount} from {schedule.label(next(schedule.after(passed_ms)))} to {schedule.label(skipped[0])} "
-                "could not be checked, because the cluster was down or paused, or its clock was set forward")
+        text = (
+            f"{amount} from {schedule.label(next(schedule.after(passed_ms)))} to {schedule.label(skipped[0])} "
+            "could not be checked, because the cluster was down or paused, or its clock was set forward"
+        )
         return ExpectationDue(name, expectation.version, passed_ms, *schedule.period_after(skipped[0]), text)
 
     async def _restart_future(self, now: int) -> None:
@@ -108,6 +111,10 @@ class ExpectationScheduler:
         except ValueError as error:
             if expectation.spec["zone"] not in self._unknown_zones:
                 self._unknown_zones.add(expectation.spec["zone"])
-                log.error("the deadlines of expectation %s are not checked: %s", expectation.name, error,
-                          extra=fields(index=expectation.version))
+                log.error(
+                    "the deadlines of expectation %s are not checked: %s",
+                    expectation.name,
+                    error,
+                    extra=fields(index=expectation.version),
+                )
             return None

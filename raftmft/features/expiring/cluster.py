@@ -23,8 +23,9 @@ class ClusterCertificates:
 
     def __init__(self, node: Node) -> None:
         self._node, self._machine = node, node.state.machine
-        self._request = MemberRequest(node.me, node.links, "expiring.ports", contained(self._own_ports),
-                                      "it runs an older version")
+        self._request = MemberRequest(
+            node.me, node.links, "expiring.ports", contained(self._own_ports), "it runs an older version"
+        )
 
     async def find(self, search: ExpirySearch) -> None:
         """Adds them all."""
@@ -41,12 +42,23 @@ class ClusterCertificates:
 
     def _in_state(self) -> Iterator[Expiry]:
         authority = self._node.authority
-        for what, end_ms in (("certificate authority", authority.end_ms()),
-                             ("previous certificate authority", authority.switch_ms())):
-            yield Expiry("certificate", "cluster", "", what, end_ms, "Give the clients that trust it the new bundle.",
-                         "raftmft ca status", is_quiet=True)
-        listed = sorted((row.not_after_ms, row.name) for row in self._machine.certificates.list()
-                        if row.state == LISTED)
+        for what, end_ms in (
+            ("certificate authority", authority.end_ms()),
+            ("previous certificate authority", authority.switch_ms()),
+        ):
+            yield Expiry(
+                "certificate",
+                "cluster",
+                "",
+                what,
+                end_ms,
+                "Give the clients that trust it the new bundle.",
+                "raftmft ca status",
+                is_quiet=True,
+            )
+        listed = sorted(
+            (row.not_after_ms, row.name) for row in self._machine.certificates.list() if row.state == LISTED
+        )
         for name, end_ms in {name: end_ms for end_ms, name in listed}.items():
             yield Expiry("certificate", "member", name, "member certificate", end_ms, _AUTOMATIC, "raftmft cert renew")
         pem = "".join(map(pem_of, self._machine.options.get(FTP_CAS_KEY)))
@@ -56,8 +68,9 @@ class ClusterCertificates:
         """Returns for each port its name, the validity in Unix time, and the setting with the site's file, if any."""
         node = self._node
         begin_ms, end_ms = node.admin_tls.validity
-        ports = [["admin", begin_ms // 1000, end_ms // 1000,
-                  "admin_certificate" if node.settings.admin_certificate else ""]]
+        ports = [
+            ["admin", begin_ms // 1000, end_ms // 1000, "admin_certificate" if node.settings.admin_certificate else ""]
+        ]
         if (served := node.ports.certificate) is not None and served.source != ACME:
             protocol = node.ports.certificate_protocol
             ports.append([protocol, served.begin_s, served.end_s, "https_certificate" if served.source == SITE else ""])
@@ -68,5 +81,13 @@ class ClusterCertificates:
 
 def _of_port(member: str, port: str, begin_s: float, end_s: float, setting: str) -> Expiry:
     fix = f"Replace the file that the member's setting {setting} names." if setting else _AUTOMATIC
-    return Expiry("certificate", "member", member, f"certificate of the {port} port", 1000 * int(end_s), fix,
-                  "raftmft doctor", 1000 * int(begin_s))
+    return Expiry(
+        "certificate",
+        "member",
+        member,
+        f"certificate of the {port} port",
+        1000 * int(end_s),
+        fix,
+        "raftmft doctor",
+        1000 * int(begin_s),
+    )

@@ -38,8 +38,17 @@ FIRST_AFTER_S, EVERY_S = 5.0, 300.0
 SLOW_WORK_S = 0.7
 """A request begins no slow work after this time. The background search does the rest."""
 MAX_DAYS = 36_500
-_ITEM = {"kind": str, "owner": str, "name": str, "what": str, "expires": str, "expired": bool, "urgent": bool,
-         "fix": str, "command": str}
+_ITEM = {
+    "kind": str,
+    "owner": str,
+    "name": str,
+    "what": str,
+    "expires": str,
+    "expired": bool,
+    "urgent": bool,
+    "fix": str,
+    "command": str,
+}
 
 
 class ExpiringFeature(Feature):
@@ -58,12 +67,24 @@ class ExpiringFeature(Feature):
         return [Task("expiry-warnings", lambda: self._search_all(self._new_search(SOON_MS)), self._pause)]
 
     def operations(self) -> list[Operation]:
-        query = (Field("within", "text", "how far to look ahead, like 90d; default: 30d", most=64),
-                 Field("user", "text", "list only this user's items"),
-                 Field("contains", "text", "only items with this text in their owner, name or description"),
-                 limit_field("items"), *sort_fields(["expires"]))
-        return [Operation("GET", f"{V1}/expiring", "List what expires soon, or has expired in the last 30 days",
-                          self._list, {"items": [_ITEM], "unchecked": [str]}, query=query, managers=True)]
+        query = (
+            Field("within", "text", "how far to look ahead, like 90d; default: 30d", most=64),
+            Field("user", "text", "list only this user's items"),
+            Field("contains", "text", "only items with this text in their owner, name or description"),
+            limit_field("items"),
+            *sort_fields(["expires"]),
+        )
+        return [
+            Operation(
+                "GET",
+                f"{V1}/expiring",
+                "List what expires soon, or has expired in the last 30 days",
+                self._list,
+                {"items": [_ITEM], "unchecked": [str]},
+                query=query,
+                managers=True,
+            )
+        ]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await self._cluster.find(search)
@@ -76,8 +97,10 @@ class ExpiringFeature(Feature):
         if self._urgent:
             first, others = self._urgent[0], len(self._urgent) - 1
             owner = f"{first.owner} {first.name}".strip()
-            text = (f"The {first.what} ({owner}) {'expires' if now_ms < first.end_ms else 'expired'} on "
-                    f"{iso(first.end_ms)[:10]}.")
+            text = (
+                f"The {first.what} ({owner}) {'expires' if now_ms < first.end_ms else 'expired'} on "
+                f"{iso(first.end_ms)[:10]}."
+            )
             more = f" {counted(others, 'more item needs', 'more items need')} renewal." if others else ""
             yield Entry("expiring", others + 1, text + more, "raftmft expiring")
 
@@ -117,10 +140,17 @@ class ExpiringFeature(Feature):
             search.deadline_s = trio.current_time() + SLOW_WORK_S
             await self._search_all(search)
 
-        items = [item for item in search.items if item.end_ms <= search.now_ms + within_ms
-                 and (item.owner != ADMINISTRATOR or call.caller.role == ADMIN)]
-        page = await read_view(search.path, lambda view: [
-            _described(item, search.now_ms) for item in _page(view, items, None if user else part, call.query)])
+        items = [
+            item
+            for item in search.items
+            if item.end_ms <= search.now_ms + within_ms and (item.owner != ADMINISTRATOR or call.caller.role == ADMIN)
+        ]
+        page = await read_view(
+            search.path,
+            lambda view: [
+                _described(item, search.now_ms) for item in _page(view, items, None if user else part, call.query)
+            ],
+        )
         return await large_response({"items": page, "unchecked": search.unchecked})
 
 
@@ -141,6 +171,14 @@ def _order(item: Expiry) -> tuple[int, str, str]:
 
 
 def _described(item: Expiry, time_ms: int) -> dict[str, Any]:
-    return {"kind": item.kind, "owner": item.owner, "name": item.name, "what": item.what, "expires": iso(item.end_ms),
-            "expired": item.end_ms <= time_ms, "urgent": item.is_urgent(time_ms), "fix": item.fix,
-            "command": item.command}
+    return {
+        "kind": item.kind,
+        "owner": item.owner,
+        "name": item.name,
+        "what": item.what,
+        "expires": iso(item.end_ms),
+        "expired": item.end_ms <= time_ms,
+        "urgent": item.is_urgent(time_ms),
+        "fix": item.fix,
+        "command": item.command,
+    }

@@ -32,8 +32,10 @@ class FailoverFeature(Feature):
     """Only confirmed failures of current members are shown."""
 
     panel = "failover"
-    gauges = {"local_failures": "Outside services that a member cannot use although others can, in the whole cluster; "
-                                f"see {COMMAND}"}
+    gauges = {
+        "local_failures": "Outside services that a member cannot use although others can, in the whole cluster; "
+        f"see {COMMAND}"
+    }
 
     def tasks(self) -> list[Task]:
         return self._node.failover.tasks()
@@ -41,39 +43,84 @@ class FailoverFeature(Feature):
     def operations(self) -> list[Operation]:
         body = (Field("service", "text", "the service, as it is listed; default: all that fail now"),)
         path = f"{V1}/local-failures"
-        return [Operation("GET", path, "List the outside services that a member cannot use although others can",
-                          self._list, {"failures": [_FAILURE], "truncated": bool}),
-                Operation("POST", f"{path}/{{name}}/ignore", "Omit a member's local failures from the status",
-                          partial(self._ignore, True), {"failures": int}, OPERATOR, body=body),
-                Operation("POST", f"{path}/{{name}}/report", "Show a member's ignored failures in the status again",
-                          partial(self._ignore, False), {"failures": int}, OPERATOR, body=body)]
+        return [
+            Operation(
+                "GET",
+                path,
+                "List the outside services that a member cannot use although others can",
+                self._list,
+                {"failures": [_FAILURE], "truncated": bool},
+            ),
+            Operation(
+                "POST",
+                f"{path}/{{name}}/ignore",
+                "Omit a member's local failures from the status",
+                partial(self._ignore, True),
+                {"failures": int},
+                OPERATOR,
+                body=body,
+            ),
+            Operation(
+                "POST",
+                f"{path}/{{name}}/report",
+                "Show a member's ignored failures in the status again",
+                partial(self._ignore, False),
+                {"failures": int},
+                OPERATOR,
+                body=body,
+            ),
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         if found := self._by_member(CONFIRMED):
             first, *others = found
             also = f"Some work also fails on {named('member', others)}. " if others else ""
-            yield Entry(KIND, sum(map(len, found.values())), f"The member {_summary(first, found[first])}. {also}"
-                        f"Last error: {found[first][0].error}", COMMAND, only(found))
+            yield Entry(
+                KIND,
+                sum(map(len, found.values())),
+                f"The member {_summary(first, found[first])}. {also}Last error: {found[first][0].error}",
+                COMMAND,
+                only(found),
+            )
 
     def findings(self, now_ms: int) -> list[Finding]:
-        return [Finding("outbound", WARNING, f"{_summary(name, failures)}: {failures[0].error}",
-                        f"fix this on {name}, or if it is intended, run raftmft member failures ignore "
-                        f"{shlex.quote(name)}") for name, failures in self._by_member(CONFIRMED).items()]
+        return [
+            Finding(
+                "outbound",
+                WARNING,
+                f"{_summary(name, failures)}: {failures[0].error}",
+                f"fix this on {name}, or if it is intended, run raftmft member failures ignore {shlex.quote(name)}",
+            )
+            for name, failures in self._by_member(CONFIRMED).items()
+        ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"local_failures": count_of(status, KIND)}
 
     def _by_member(self, state: str) -> dict[str, list[LocalFailure]]:
-        return {row.name: failures for row in sorted(self._machine.members.list(), key=lambda row: row.name)
-                if (failures := self._machine.local_failures.of_member(row.id, state, MAX_LISTED))}
+        return {
+            row.name: failures
+            for row in sorted(self._machine.members.list(), key=lambda row: row.name)
+            if (failures := self._machine.local_failures.of_member(row.id, state, MAX_LISTED))
+        }
 
     async def _list(self, _: Call) -> Any:
         await self._node.epoch.barrier()
         found = [*self._by_member(CONFIRMED).items(), *self._by_member(IGNORED).items()]
-        return {"failures": [{"member": name, "service": label_of(one.service), "error": one.error,
-                              "since": iso(one.since_ms), "ignored": one.state == IGNORED}
-                             for name, failures in found for one in failures],
-                "truncated": any(len(failures) == MAX_LISTED for _, failures in found)}
+        return {
+            "failures": [
+                {
+                    "member": name,
+                    "service": label_of(one.service),
+                    "error": one.error,
+                    "since": iso(one.since_ms),
+                    "ignored": one.state == IGNORED,
+                }
+                for name, failures in found
+                for one in failures
+            ],
+            "truncated": any(len(failures) == MAX_LISTED for _, failures in found),
+        }
 
     async def _ignore(self, is_ignored: bool, call: Call) -> Any:
         await self._node.epoch.barrier()
@@ -81,19 +128,25 @@ class FailoverFeature(Feature):
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
         name, wanted, count, after = call.path["name"], call.body.get("service"), 0, ""
         member = next((row.id for row in self._machine.members.list() if row.name == name), "")
-        while page := self._machine.local_failures.of_member(member, CONFIRMED if is_ignored else IGNORED,
-                                                             MAX_CHANGED, after):
+        while page := self._machine.local_failures.of_member(
+            member, CONFIRMED if is_ignored else IGNORED, MAX_CHANGED, after
+        ):
             after = page[-1].service
             if services := tuple(one.service for one in page if wanted in (None, label_of(one.service))):
                 value = await self._node.epoch.value(LocalFailuresIgnore(member, services, is_ignored, call.actor))
                 count += value["failures"]
         if not count:
-            raise Rejected(Code.NOT_FOUND, f"{clipped(name, 64)} has no {'such ' * bool(wanted)}"
-                           f"{'reported' if is_ignored else 'ignored'} failure; see {COMMAND}")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"{clipped(name, 64)} has no {'such ' * bool(wanted)}"
+                f"{'reported' if is_ignored else 'ignored'} failure; see {COMMAND}",
+            )
         return {"failures": count}
 
 
 def _summary(name: str, failures: list[LocalFailure]) -> str:
     others = f" and {'at least ' * (len(failures) == MAX_LISTED)}{counted(len(failures) - 1, 'other service')}"
-    return (f"{name} cannot use the {label_of(failures[0].service).removeprefix('the ')}"
-            f"{others * (len(failures) > 1)}, so other members do that work")
+    return (
+        f"{name} cannot use the {label_of(failures[0].service).removeprefix('the ')}"
+        f"{others * (len(failures) > 1)}, so other members do that work"
+    )

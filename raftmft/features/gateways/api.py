@@ -33,11 +33,13 @@ from raftmft.text.display import counted
 DEFAULT_PORT = 7030
 CATCH_UP_S = 1.0
 """How long the list waits for the latest state. It must also work without a quorum."""
-_ADDRESS = Field("address", "text", f"the HOST[:PORT] that members dial; the default port is {DEFAULT_PORT}",
-                 required=True)
+_ADDRESS = Field(
+    "address", "text", f"the HOST[:PORT] that members dial; the default port is {DEFAULT_PORT}", required=True
+)
 _SETTINGS = (
     Field("require_session_reuse", "flag", "whether each FTPS data connection must resume its login's TLS session"),
-    Field("pool", "text", "a name that the gateways behind one load balancer share; empty for none"))
+    Field("pool", "text", "a name that the gateways behind one load balancer share; empty for none"),
+)
 _WITH_TOKEN = {**SHAPE, "token": str}
 
 
@@ -53,13 +55,30 @@ class GatewaysApi(Previews):
         every, one = f"{V1}/gateways", f"{V1}/gateways/{{name}}"
         return [
             Operation("GET", every, "List the gateways, as this member sees them", self._list, {"gateways": [SHAPE]}),
-            Operation("POST", every, "Add a gateway; its token is shown only once", self._add, _WITH_TOKEN,
-                      body=(Field("name", "text", "the new gateway's name", required=True), _ADDRESS, *_SETTINGS)),
-            Operation("PATCH", one, "Change the address or the settings of a gateway", self._set, SHAPE,
-                      body=(replace(_ADDRESS, required=False), *_SETTINGS)),
+            Operation(
+                "POST",
+                every,
+                "Add a gateway; its token is shown only once",
+                self._add,
+                _WITH_TOKEN,
+                body=(Field("name", "text", "the new gateway's name", required=True), _ADDRESS, *_SETTINGS),
+            ),
+            Operation(
+                "PATCH",
+                one,
+                "Change the address or the settings of a gateway",
+                self._set,
+                SHAPE,
+                body=(replace(_ADDRESS, required=False), *_SETTINGS),
+            ),
             Operation("DELETE", one, "Revoke and remove a gateway", self._remove, {}),
-            Operation("POST", f"{one}/token", "Revoke a gateway's host, and create a token that enrolls it again or "
-                      "replaces it", self._token, _WITH_TOKEN),
+            Operation(
+                "POST",
+                f"{one}/token",
+                "Revoke a gateway's host, and create a token that enrolls it again or replaces it",
+                self._token,
+                _WITH_TOKEN,
+            ),
             self._route("gateway remove", ADMIN, self._revocation, name_field("gateway")),
             self._route("gateway token", ADMIN, self._revocation, name_field("gateway")),
         ]
@@ -73,16 +92,18 @@ class GatewaysApi(Previews):
         name, (host, port) = call.body["name"], _address(call)
         new = await self._credentials(name)
         settings = self._settings(name, call)
-        await self._epoch.value(GatewayAdd(name, host, port, new.member_certificate, new.sealed_member_key,
-                                           new.token_hash, call.actor))
+        await self._epoch.value(
+            GatewayAdd(name, host, port, new.member_certificate, new.sealed_member_key, new.token_hash, call.actor)
+        )
         if settings is not None:  # No host can enroll before that, because the token has not been shown yet.
             await self._epoch.value(settings)
         return self._shown(name) | {"token": new.token}
 
     async def _token(self, call: Call) -> Any:
         new = await self._credentials(name := call.path["name"])
-        await self._epoch.value(GatewayReset(name, new.member_certificate, new.sealed_member_key, new.token_hash,
-                                             call.actor))
+        await self._epoch.value(
+            GatewayReset(name, new.member_certificate, new.sealed_member_key, new.token_hash, call.actor)
+        )
         return self._shown(name) | {"token": new.token}
 
     async def _set(self, call: Call) -> Any:
@@ -119,8 +140,9 @@ class GatewaysApi(Previews):
         if not gateway.certificate:
             impact.lines.append(f"The gateway {gateway.name} is not enrolled. Its current token will no longer work.")
             return impact
-        impact.warnings.append(f"Revokes the host at {gateway.address}. It serves no clients until it is enrolled with "
-                               "a new token.")
+        impact.warnings.append(
+            f"Revokes the host at {gateway.address}. It serves no clients until it is enrolled with a new token."
+        )
         condition = self._health.of(gateway, now)
         if connections := condition.report.connections:
             impact.count("connections", Amount(connections))
@@ -147,6 +169,8 @@ def _address(call: Call) -> tuple[str, int]:
     try:
         (address,) = hosts_of(call.body["address"])
     except ValueError:
-        raise BadRequest("the address must be one at which members can reach the gateway, as HOST, HOST:PORT or "
-                         f"[IPV6]:PORT, such as 192.0.2.10:{DEFAULT_PORT}") from None
+        raise BadRequest(
+            "the address must be one at which members can reach the gateway, as HOST, HOST:PORT or "
+            f"[IPV6]:PORT, such as 192.0.2.10:{DEFAULT_PORT}"
+        ) from None
     return with_port(address, DEFAULT_PORT)

@@ -26,8 +26,15 @@ from raftmft.node.runtime.tasks import Task
 class GatewaysFeature(Feature):
     """Each member keeps its own links to the gateways, and reports what it sees."""
 
-    omissions = (Omission("gateways", "gateways", "SELECT name FROM gateways",
-                          "add them with raftmft gateway add, and enroll their hosts again", RELEASE_0_4),)
+    omissions = (
+        Omission(
+            "gateways",
+            "gateways",
+            "SELECT name FROM gateways",
+            "add them with raftmft gateway add, and enroll their hosts again",
+            RELEASE_0_4,
+        ),
+    )
     panel = "gateways"
     status_keys = {"gateways": [health.SHAPE]}
     gauges = health.GAUGES
@@ -44,10 +51,21 @@ class GatewaysFeature(Feature):
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         """The certificates of gateways never expire, but an unused token does."""
-        await search.read(lambda view: [
-            Expiry("token", "gateway", name, "enrollment token", end_ms, "Enroll the gateway, or create a new token.",
-                   command_for("gateway token", name), is_quiet=True)
-            for name, end_ms in view.rows("SELECT name, token_expires_ms FROM gateways", level=RELEASE_0_4)])
+        await search.read(
+            lambda view: [
+                Expiry(
+                    "token",
+                    "gateway",
+                    name,
+                    "enrollment token",
+                    end_ms,
+                    "Enroll the gateway, or create a new token.",
+                    command_for("gateway token", name),
+                    is_quiet=True,
+                )
+                for name, end_ms in view.rows("SELECT name, token_expires_ms FROM gateways", level=RELEASE_0_4)
+            ]
+        )
 
     def operations(self) -> list[Operation]:
         node = self._node
@@ -60,8 +78,10 @@ class GatewaysFeature(Feature):
         status["gateways"] = [one.document() for one in self._health.all(now_ms)]
 
     def findings(self, now_ms: int) -> list[Finding]:
-        return [*self._health.findings(now_ms), *protection.findings(
-            self._machine, self._health.all(now_ms), has_ftp_port=len(self._node.ports.ftp) > 0)]
+        return [
+            *self._health.findings(now_ms),
+            *protection.findings(self._machine, self._health.all(now_ms), has_ftp_port=len(self._node.ports.ftp) > 0),
+        ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"gateways_failing": len(self._health.failing(clock.now_ms()))}
@@ -71,6 +91,9 @@ class GatewaysFeature(Feature):
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
-        impact.warnings += [f"Connects to the gateway {gateway.name} ({gateway.address}), which then sends clients to "
-                            "this cluster. If its host was revoked after the backup, first run raftmft gateway remove "
-                            f"{gateway.name}." for gateway in machine.gateways.all()]
+        impact.warnings += [
+            f"Connects to the gateway {gateway.name} ({gateway.address}), which then sends clients to "
+            "this cluster. If its host was revoked after the backup, first run raftmft gateway remove "
+            f"{gateway.name}."
+            for gateway in machine.gateways.all()
+        ]

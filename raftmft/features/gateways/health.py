@@ -26,22 +26,43 @@ PAUSED, UNKNOWN = "paused", "unknown"
 """The states on a member that does not dial."""
 SETTLING_MS = 5000
 """A link that has changed this recently needs no attention yet, because the members may be connecting."""
-SHAPE = {"name": str, "address": str, "state": str, "detail": str, "error": str, "since": (str, None),
-         "token_expires": (str, None), "fingerprint": str, "version": str, "members": [str], "missing_members": [str],
-         "require_session_reuse": bool, "session_reuse": str, "pool": str,
-         "connections": int, "refused": int, "ports": [{"protocol": str, "port": int}],
-         "listen": (str, None), "ftps": ({"passive_ports": str, "advertise": str, "peers": [str]}, None)}
+SHAPE = {
+    "name": str,
+    "address": str,
+    "state": str,
+    "detail": str,
+    "error": str,
+    "since": (str, None),
+    "token_expires": (str, None),
+    "fingerprint": str,
+    "version": str,
+    "members": [str],
+    "missing_members": [str],
+    "require_session_reuse": bool,
+    "session_reuse": str,
+    "pool": str,
+    "connections": int,
+    "refused": int,
+    "ports": [{"protocol": str, "port": int}],
+    "listen": (str, None),
+    "ftps": ({"passive_ports": str, "advertise": str, "peers": [str]}, None),
+}
 GAUGES = {"gateways_failing": "Gateways that this node cannot reach, that lack a member, or whose token has expired"}
 GATEWAY_GAUGES = {
     "gateway_connected": "1 if this node is connected to the gateway, otherwise 0",
     "gateway_members": "Members that are connected to the gateway, or 0 if this node is not",
-    "gateway_connections": "Client connections that the gateway carries to all members, or 0 if it is unreachable"}
+    "gateway_connections": "Client connections that the gateway carries to all members, or 0 if it is unreachable",
+}
 GATEWAY_COUNTERS = {"gateway_refused": "Client connections that the gateway has refused since it started"}
 _PROBLEMS = {
-    UNREACHABLE: ("unreachable-gateways", "Check that raftmft gateway run is running on its host, and that the "
-                  "firewall lets this host connect to its address."),
+    UNREACHABLE: (
+        "unreachable-gateways",
+        "Check that raftmft gateway run is running on its host, and that the "
+        "firewall lets this host connect to its address.",
+    ),
     DEGRADED: ("degraded-gateways", "Run raftmft gateway list on the missing members to see their errors."),
-    EXPIRED: ("expired-gateways", "Create a new token with raftmft gateway token, or remove the gateway.")}
+    EXPIRED: ("expired-gateways", "Create a new token with raftmft gateway token, or remove the gateway."),
+}
 """The kind of attention and the doctor's advice, for each state that is a problem."""
 
 
@@ -69,18 +90,32 @@ class Condition(NamedTuple):
     def document(self) -> dict[str, Any]:
         """Returns the gateway in the form SHAPE."""
         gateway, report = self.gateway, self.report
-        ftps = {"passive_ports": report.passive_ports, "advertise": report.advertise or DIALED,
-                "peers": sorted(report.peers)}
-        return {"name": gateway.name, "address": gateway.address, "state": self.state, "detail": self.detail,
-                "error": self.link.error if self.link else "", "since": self.link and iso(self.link.since_ms),
-                "token_expires": None if gateway.certificate else iso(gateway.token_expires_ms),
-                "fingerprint": fingerprint(gateway.certificate) if gateway.certificate else "",
-                "require_session_reuse": bool(gateway.requires_session_reuse), "pool": gateway.pool,
-                "session_reuse": self.session_reuse,
-                "version": report.version, "members": sorted(report.members), "missing_members": self.missing,
-                "connections": report.connections, "refused": report.refused,
-                "listen": report.listen or None, "ftps": ftps if report.passive_ports else None,
-                "ports": [{"protocol": protocol, "port": port} for protocol, port in report.ports.items()]}
+        ftps = {
+            "passive_ports": report.passive_ports,
+            "advertise": report.advertise or DIALED,
+            "peers": sorted(report.peers),
+        }
+        return {
+            "name": gateway.name,
+            "address": gateway.address,
+            "state": self.state,
+            "detail": self.detail,
+            "error": self.link.error if self.link else "",
+            "since": self.link and iso(self.link.since_ms),
+            "token_expires": None if gateway.certificate else iso(gateway.token_expires_ms),
+            "fingerprint": fingerprint(gateway.certificate) if gateway.certificate else "",
+            "require_session_reuse": bool(gateway.requires_session_reuse),
+            "pool": gateway.pool,
+            "session_reuse": self.session_reuse,
+            "version": report.version,
+            "members": sorted(report.members),
+            "missing_members": self.missing,
+            "connections": report.connections,
+            "refused": report.refused,
+            "listen": report.listen or None,
+            "ftps": ftps if report.passive_ports else None,
+            "ports": [{"protocol": protocol, "port": port} for protocol, port in report.ports.items()],
+        }
 
 
 class GatewayHealth:
@@ -113,8 +148,13 @@ class GatewayHealth:
         elif link.report is None:
             state, detail = CONNECTED, ""
         else:
-            missing = sorted(member.name for member in self._view.members() if member.mode in ("active", "standby")
-                             and member.name not in link.report.members and self._view.alive(member.id))
+            missing = sorted(
+                member.name
+                for member in self._view.members()
+                if member.mode in ("active", "standby")
+                and member.name not in link.report.members
+                and self._view.alive(member.id)
+            )
             state, detail = (DEGRADED, f"not connected to {named('member', missing)}") if missing else (CONNECTED, "")
             return Condition(gateway, state, detail, link, link.report, missing, self._session_reuse(gateway))
         return Condition(gateway, state, detail, link, Report(), [], self._session_reuse(gateway))
@@ -125,8 +165,11 @@ class GatewayHealth:
 
     def failing(self, now_ms: int) -> list[Condition]:
         """Returns the gateways that need attention."""
-        return [one for one in self.all(now_ms) if one.state in _PROBLEMS
-                and (one.state == EXPIRED or one.is_settled(now_ms))]
+        return [
+            one
+            for one in self.all(now_ms)
+            if one.state in _PROBLEMS and (one.state == EXPIRED or one.is_settled(now_ms))
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         """Yields at most one entry of each kind."""
@@ -134,21 +177,30 @@ class GatewayHealth:
         for state, (kind, _) in _PROBLEMS.items():
             if found := {one.gateway.name: one.detail for one in failing if one.state == state}:
                 name, detail = next(iter(found.items()))
-                text = (f"The gateway {name} is {state}: {detail}." if len(found) == 1 else
-                        f"The {named('gateway', found)} are {state}. For {name}: {detail}.")
+                text = (
+                    f"The gateway {name} is {state}: {detail}."
+                    if len(found) == 1
+                    else f"The {named('gateway', found)} are {state}. For {name}: {detail}."
+                )
                 command = f"raftmft gateway token {name}" if state == EXPIRED else "raftmft gateway list"
                 entry = Entry(kind, len(found), text, command, only(found))
                 yield entry._replace(rank=CLIENTS_FAIL) if state == UNREACHABLE else entry
-        yield from Pools([KnownGateway(one.gateway.name, one.gateway.pool, one.report, one.is_connected)
-                          for one in self.all(now_ms) if one.is_settled(now_ms)]).attention()
+        yield from Pools(
+            [
+                KnownGateway(one.gateway.name, one.gateway.pool, one.report, one.is_connected)
+                for one in self.all(now_ms)
+                if one.is_settled(now_ms)
+            ]
+        ).attention()
 
     def findings(self, now_ms: int) -> Iterator[Finding]:
         """Yields a line of `raftmft doctor` for each gateway."""
         for one in self.all(now_ms):
             found = one.detail or f"connected to {counted(len(one.report.members), 'member')}"
             advice = _PROBLEMS[one.state][1] if one.state in _PROBLEMS else ""
-            yield judged("gateway", f"{one.gateway.name} at {one.gateway.address}: {found}", advice,
-                         warning=bool(advice))
+            yield judged(
+                "gateway", f"{one.gateway.name} at {one.gateway.address}: {found}", advice, warning=bool(advice)
+            )
 
     def measure(self, now_ms: int) -> Iterator[tuple[str, dict[str, float]]]:
         """Yields the metrics of each gateway that this member dials."""
@@ -158,6 +210,12 @@ class GatewayHealth:
             if one.link is not None:
                 name = one.gateway.name
                 self._refused[name] = one.report.refused if one.link.report else known.get(name, 0)
-                yield name, {
-                    "gateway_connected": one.is_connected, "gateway_members": len(one.report.members),
-                    "gateway_connections": one.report.connections, "gateway_refused": self._refused[name]}
+                yield (
+                    name,
+                    {
+                        "gateway_connected": one.is_connected,
+                        "gateway_members": len(one.report.members),
+                        "gateway_connections": one.report.connections,
+                        "gateway_refused": self._refused[name],
+                    },
+                )

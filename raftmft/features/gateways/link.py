@@ -141,8 +141,13 @@ class GatewayLink:
                 pause_s, self._lost_at_s = FIRST_PAUSE_S, trio.current_time() + wire.LOST_S
                 self.state = LinkState(False, "", now_ms(), None)
             if error != self.state.error:
-                log.warning("no link to the gateway %s at %s: %s", self.gateway.name, self.gateway.address, error,
-                            extra=fields(address=self.gateway.address))
+                log.warning(
+                    "no link to the gateway %s at %s: %s",
+                    self.gateway.name,
+                    self.gateway.address,
+                    error,
+                    extra=fields(address=self.gateway.address),
+                )
                 self.state = replace(self.state, error=error)
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
@@ -173,8 +178,9 @@ class GatewayLink:
         try:
             hello = await channel.receive()
         except (ConnectionError, trio.BrokenResourceError):
-            raise ConnectionError(f"it refuses the members' key, so it was started with another token; {again}"
-                                  ) from None
+            raise ConnectionError(
+                f"it refuses the members' key, so it was started with another token; {again}"
+            ) from None
         if certificate == gateway.certificate:
             return
         if gateway.certificate:
@@ -200,11 +206,20 @@ class GatewayLink:
     def _rules(self) -> Rules:
         policy, options = self._policy, self._node.state.machine.options
         gateways = self._node.state.machine.gateways.all() if self.gateway.pool else ()
-        peers = tuple(Peer(one.name, one.host, one.port, one.certificate) for one in gateways
-                      if one.pool == self.gateway.pool and one.name != self.gateway.name)
-        return Rules(policy.rate_per_address(), policy.limit_s(), tuple(map(str, policy.trusted())),
-                     tuple(map(str, policy.reverse_proxies())), options.get(FTP_ACTIVE_KEY) == ON,
-                     options.get(KEEPALIVE_KEY), peers)
+        peers = tuple(
+            Peer(one.name, one.host, one.port, one.certificate)
+            for one in gateways
+            if one.pool == self.gateway.pool and one.name != self.gateway.name
+        )
+        return Rules(
+            policy.rate_per_address(),
+            policy.limit_s(),
+            tuple(map(str, policy.trusted())),
+            tuple(map(str, policy.reverse_proxies())),
+            options.get(FTP_ACTIVE_KEY) == ON,
+            options.get(KEEPALIVE_KEY),
+            peers,
+        )
 
     def _offer(self) -> Offer:
         if (standing := self._node.view.standing()) is None:
@@ -217,14 +232,18 @@ class GatewayLink:
             message = await channel.receive()
             self._node.ports.sftp.origins.gateways_heard_s[self._origin] = trio.current_time()
             if not self.state.is_connected:
-                log.info("connected to the gateway %s at %s", self.gateway.name, self.gateway.address,
-                         extra=fields(address=self.gateway.address))
+                log.info(
+                    "connected to the gateway %s at %s",
+                    self.gateway.name,
+                    self.gateway.address,
+                    extra=fields(address=self.gateway.address),
+                )
                 self.state, self._lost_at_s = LinkState(True, "", now_ms(), None), math.inf
             if isinstance(message, Report):
                 report = self._node.ports.sftp.origins.gateway_reports[self._origin] = sanitized(message)
                 self.state = replace(self.state, report=report)
             elif isinstance(message, Lost):
-                self._lost.update(message.addresses[:MAX_LOST - len(self._lost)])
+                self._lost.update(message.addresses[: MAX_LOST - len(self._lost)])
             elif isinstance(message, Open):
                 if (decline := self._objection(message)) is None:
                     self._opening += 1
@@ -258,9 +277,20 @@ class GatewayLink:
 
     async def _hand_over(self, link: socket.socket, request: Open) -> None:
         ftp = FtpPreface(request.session, request.is_implicit, request.is_proxied, request.worker)
-        await self._node.ports.arrived_from_gateway(link, Preface(
-            str(parse_host(request.host)), request.port, self._origin, self._node.me, 0, request.ticket,
-            max(0, request.limit_ms), request.protocol, ftp=ftp if request.protocol == FTPS else None))
+        await self._node.ports.arrived_from_gateway(
+            link,
+            Preface(
+                str(parse_host(request.host)),
+                request.port,
+                self._origin,
+                self._node.me,
+                0,
+                request.ticket,
+                max(0, request.limit_ms),
+                request.protocol,
+                ftp=ftp if request.protocol == FTPS else None,
+            ),
+        )
 
     async def _end_lost_sessions(self) -> None:
         """Has a task of its own, because ending a session can take longer than the link may be silent."""

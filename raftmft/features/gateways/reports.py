@@ -19,13 +19,20 @@ def sanitized(report: Report) -> Report:
     """Returns the report with bounded fields. Invalid ones are empty, like those that an old gateway omits."""
     has_ftps = _parses(port_range_of, report.passive_ports) and _parses(advertised_of, report.advertise)
     return Report(
-        version=_name(report.version), members=tuple(map(_name, report.members[:MAX_MEMBERS])),
-        connections=max(0, report.connections), refused=max(0, report.refused), ports=_numbers(report.ports),
-        listen="".join(_addresses([report.listen])), addresses=_addresses(report.addresses[:MAX_ADDRESSES]),
+        version=_name(report.version),
+        members=tuple(map(_name, report.members[:MAX_MEMBERS])),
+        connections=max(0, report.connections),
+        refused=max(0, report.refused),
+        ports=_numbers(report.ports),
+        listen="".join(_addresses([report.listen])),
+        addresses=_addresses(report.addresses[:MAX_ADDRESSES]),
         passive_ports=port_range_text(port_range_of(report.passive_ports)) if has_ftps else "",
         advertise=one_line(" ".join(report.advertise.split())) if has_ftps else "",
-        peers=tuple(map(_name, report.peers[:MAX_GATEWAYS])), unopened_ports=max(0, report.unopened_ports),
-        outcomes=_numbers(report.outcomes), private_address="".join(_addresses([report.private_address])))
+        peers=tuple(map(_name, report.peers[:MAX_GATEWAYS])),
+        unopened_ports=max(0, report.unopened_ports),
+        outcomes=_numbers(report.outcomes),
+        private_address="".join(_addresses([report.private_address])),
+    )
 
 
 def _name(text: str) -> str:

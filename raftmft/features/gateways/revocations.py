@@ -11,15 +11,24 @@ from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
 
 def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     """Each new token comes with a new certificate of the members, which therefore identifies an enrollment."""
-    required, requires = (state.by_key("SELECT name, requires_session_reuse FROM gateways", level=RELEASE_0_5)
-                          for state in (old, new))
+    required, requires = (
+        state.by_key("SELECT name, requires_session_reuse FROM gateways", level=RELEASE_0_5) for state in (old, new)
+    )
     later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=RELEASE_0_4)
     for name, enrollment, certificate in old.rows(
-            "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
-            "token_expires_ms > ? ORDER BY name", now_ms, level=RELEASE_0_4):
+        "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
+        "token_expires_ms > ? ORDER BY name",
+        now_ms,
+        level=RELEASE_0_4,
+    ):
         if later.get(enrollment) != certificate:
-            yield Revocation("gateway", name, "token used" if enrollment in later else "revoked", "remove it",
-                             (c.GatewayRemove(name, ACTOR),))
+            yield Revocation(
+                "gateway",
+                name,
+                "token used" if enrollment in later else "revoked",
+                "remove it",
+                (c.GatewayRemove(name, ACTOR),),
+            )
         elif requires.get(name) and not required.get(name):
             commands = (c.GatewayConfigure(name, True, None, ACTOR),) if name in required else ()
             yield Revocation("gateway", name, "session reuse required", "require it", commands)

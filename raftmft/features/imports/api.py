@@ -49,16 +49,23 @@ _TREE = Field("tree", "text", "the id that the start of the import has returned"
 _RESTORES = Field("restore_deleted", "flag", "also import what was imported before and then deleted in the cluster")
 _DRY = Field("dry_run", "flag", "change nothing")
 _FILE = (
-    Field("path", "text", "the path in the home or folder, escaped as in the audit log", required=True,
-          most=_MAX_PATH_CHARS),
+    Field(
+        "path",
+        "text",
+        "the path in the home or folder, escaped as in the audit log",
+        required=True,
+        most=_MAX_PATH_CHARS,
+    ),
     Field("stamp", "text", "a text that changes whenever the source does", required=True, most=MAX_STAMP_CHARS),
     Field("mode", "whole", "the permission bits", required=True, high=PERMISSION_BITS),
     Field("atime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
     Field("mtime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
-    Field("size", "whole", "the size of a file in bytes", required=True))
-_PATHS = (Field("paths", "texts", f"up to {MAX_PATHS} paths in the home or folder", required=True,
-                most=_MAX_PATH_CHARS),
-          Field("stamps", "texts", "the stamp of each path", required=True, most=2 * MAX_STAMP_CHARS))
+    Field("size", "whole", "the size of a file in bytes", required=True),
+)
+_PATHS = (
+    Field("paths", "texts", f"up to {MAX_PATHS} paths in the home or folder", required=True, most=_MAX_PATH_CHARS),
+    Field("stamps", "texts", "the stamp of each path", required=True, most=2 * MAX_STAMP_CHARS),
+)
 _AFTER = Field("after", "text", "the `next` of the previous page", most=_MAX_PATH_CHARS)
 RESULT = {"result": str, "reason?": str, "detail?": str}
 
@@ -74,26 +81,76 @@ class ImportsApi:
         top = f"{V1}/file/import"
         where = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
         return [
-            Operation("POST", top, "Start an import of files", self._start,
-                      {"tree": str, "path": str, "records": int, "free_bytes": (int, None), "free_files": (int, None),
-                       "warnings": [str], "regions": [{"path": str, "problem": str, "is_reserved": bool}],
-                       "sync_refusal": str, "restorable_days": int},
-                      body=(where, Field("source", "text", "the imported directory, for the audit log"), _DRY)),
-            Operation("POST", f"{top}/compare", "Find the paths that are new or have changed since their import",
-                      self._compare, {"pending": [int], "known": int, "superseded": int, "foreign": [int]},
-                      body=(_TREE, _RESTORES, *_PATHS), most_bytes=MAX_REQUEST_BYTES),
-            Operation("PUT", f"{top}/entries", "Import directories, links and small files, given as MessagePack",
-                      self._entries, {"results": [RESULT]}, query=(_TREE, _RESTORES, _DRY)),
-            Operation("PUT", f"{top}/content", "Import a large file, whose content is the request's body",
-                      self._content, RESULT, query=(_TREE, _RESTORES, *_FILE)),
-            Operation("GET", f"{top}/paths", "List the imported entries that are unchanged in the cluster",
-                      self._paths, {"paths": [str], "next": (str, None)}, ADMIN, query=(where, _AFTER)),
-            Operation("GET", f"{top}/records", "List the records of imported entries, in descending order",
-                      self._records, {"records": [{"key": str, "stamp": str, "kind": (int, None), "size": int}],
-                                      "next": (str, None)}, ADMIN, query=(where, _AFTER)),
-            Operation("POST", f"{top}/remove", "Remove imported entries that are unchanged in the cluster",
-                      self._remove, {"results": [{"result": str, "reason": str, "entries": int}]},
-                      body=(_TREE, _DRY, *_PATHS), most_bytes=MAX_REQUEST_BYTES),
+            Operation(
+                "POST",
+                top,
+                "Start an import of files",
+                self._start,
+                {
+                    "tree": str,
+                    "path": str,
+                    "records": int,
+                    "free_bytes": (int, None),
+                    "free_files": (int, None),
+                    "warnings": [str],
+                    "regions": [{"path": str, "problem": str, "is_reserved": bool}],
+                    "sync_refusal": str,
+                    "restorable_days": int,
+                },
+                body=(where, Field("source", "text", "the imported directory, for the audit log"), _DRY),
+            ),
+            Operation(
+                "POST",
+                f"{top}/compare",
+                "Find the paths that are new or have changed since their import",
+                self._compare,
+                {"pending": [int], "known": int, "superseded": int, "foreign": [int]},
+                body=(_TREE, _RESTORES, *_PATHS),
+                most_bytes=MAX_REQUEST_BYTES,
+            ),
+            Operation(
+                "PUT",
+                f"{top}/entries",
+                "Import directories, links and small files, given as MessagePack",
+                self._entries,
+                {"results": [RESULT]},
+                query=(_TREE, _RESTORES, _DRY),
+            ),
+            Operation(
+                "PUT",
+                f"{top}/content",
+                "Import a large file, whose content is the request's body",
+                self._content,
+                RESULT,
+                query=(_TREE, _RESTORES, *_FILE),
+            ),
+            Operation(
+                "GET",
+                f"{top}/paths",
+                "List the imported entries that are unchanged in the cluster",
+                self._paths,
+                {"paths": [str], "next": (str, None)},
+                ADMIN,
+                query=(where, _AFTER),
+            ),
+            Operation(
+                "GET",
+                f"{top}/records",
+                "List the records of imported entries, in descending order",
+                self._records,
+                {"records": [{"key": str, "stamp": str, "kind": (int, None), "size": int}], "next": (str, None)},
+                ADMIN,
+                query=(where, _AFTER),
+            ),
+            Operation(
+                "POST",
+                f"{top}/remove",
+                "Remove imported entries that are unchanged in the cluster",
+                self._remove,
+                {"results": [{"result": str, "reason": str, "entries": int}]},
+                body=(_TREE, _DRY, *_PATHS),
+                most_bytes=MAX_REQUEST_BYTES,
+            ),
         ]
 
     async def _start(self, call: Call) -> Any:
@@ -104,25 +161,34 @@ class ImportsApi:
             check_path(names)
             machine.profiles.check_not_private(name + path_text(names))
             quota = machine.imports.quota(view.uid)
-            records, parts = await read_view(machine.path, lambda state: (
-                count_records(state.db, view.uid, names), regions(state, name, view.home, names)))
+            records, parts = await read_view(
+                machine.path,
+                lambda state: (count_records(state.db, view.uid, names), regions(state, name, view.home, names)),
+            )
         warnings = _warnings(name, machine.namespace.gate.policies.get(view.uid))
         if len(parts) == 1 and parts[0]["problem"]:
             warnings.append(parts[0]["problem"])
         if not call.body.get("dry_run"):
             await self._epoch.value(ImportStart(path, call.body.get("source", ""), call.actor))
         level = machine.settings.level
-        return {"tree": str(view.uid), "path": text_of(b"/".join(names)), "records": records, "regions": parts,
-                "sync_refusal": levels.not_yet(levels.RELEASE_0_5, level) if level < levels.RELEASE_0_5 else "",
-                "restorable_days": RESTORABLE_DAYS,
-                "free_bytes": quota.largest_size() if quota.quota_bytes else None,
-                "free_files": max(0, quota.max_files - quota.files) if quota.max_files else None, "warnings": warnings}
+        return {
+            "tree": str(view.uid),
+            "path": text_of(b"/".join(names)),
+            "records": records,
+            "regions": parts,
+            "sync_refusal": levels.not_yet(levels.RELEASE_0_5, level) if level < levels.RELEASE_0_5 else "",
+            "restorable_days": RESTORABLE_DAYS,
+            "free_bytes": quota.largest_size() if quota.quota_bytes else None,
+            "free_files": max(0, quota.max_files - quota.files) if quota.max_files else None,
+            "warnings": warnings,
+        }
 
     async def _compare(self, call: Call) -> Any:
         body, keys = call.body, _keys(call.body)
         await self._barrier()
         return self._machine.imports.records.compare(
-            _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False))._asdict()
+            _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False)
+        )._asdict()
 
     async def _entries(self, call: Call) -> Any:
         body, walk = bytearray(), Walk()
@@ -138,15 +204,28 @@ class ImportsApi:
         entries = [(_command(one, call), one.content) async for one in walk.over(sent, QUERY_COST // 4)]
         await self._barrier()
         if call.query.get("dry_run"):
-            return {"results": [self._writer.foresee(entry, is_dry=True)
-                                async for entry, _ in walk.over(entries, QUERY_COST)]}
+            return {
+                "results": [
+                    self._writer.foresee(entry, is_dry=True) async for entry, _ in walk.over(entries, QUERY_COST)
+                ]
+            }
         return {"results": await self._writer.write(entries)}
 
     async def _content(self, call: Call) -> Any:
         query = call.query
         with validating():
-            entry = _command(SentEntry(bytes_of(query["path"]), FILE, query["mode"], query["atime"], query["mtime"],
-                                       query["stamp"], query["size"]), call)
+            entry = _command(
+                SentEntry(
+                    bytes_of(query["path"]),
+                    FILE,
+                    query["mode"],
+                    query["atime"],
+                    query["mtime"],
+                    query["stamp"],
+                    query["size"],
+                ),
+                call,
+            )
         await self._barrier()
         with _refusals():
             self._machine.imports.quota(entry.tree)  # nothing is stored for a tree that does not exist
@@ -157,18 +236,24 @@ class ImportsApi:
         with _refusals(), validating():
             _, view, names = self._machine.browser.locate(call.query["path"])
             rows = self._machine.imports.records.page(view.uid, names, bytes_of(call.query.get("after", "")), PAGE)
-        return {"paths": [text_of(key) for key, is_intact in rows if is_intact],
-                "next": text_of(rows[-1][0]) if len(rows) == PAGE else None}
+        return {
+            "paths": [text_of(key) for key, is_intact in rows if is_intact],
+            "next": text_of(rows[-1][0]) if len(rows) == PAGE else None,
+        }
 
     async def _records(self, call: Call) -> Any:
         await self._barrier()
         with _refusals(), validating():
             _, view, names = self._machine.browser.locate(call.query["path"])
             rows = self._machine.imports.records.descending(
-                view.uid, names, bytes_of(call.query.get("after", "")), PAGE)
-        return {"records": [{"key": text_of(key), "stamp": stamp, "kind": kind, "size": size}
-                            for key, stamp, kind, size in rows],
-                "next": text_of(rows[-1][0]) if len(rows) == PAGE else None}
+                view.uid, names, bytes_of(call.query.get("after", "")), PAGE
+            )
+        return {
+            "records": [
+                {"key": text_of(key), "stamp": stamp, "kind": kind, "size": size} for key, stamp, kind, size in rows
+            ],
+            "next": text_of(rows[-1][0]) if len(rows) == PAGE else None,
+        }
 
     async def _remove(self, call: Call) -> Any:
         tree, paths = _tree(call.body), [tuple(key.split(b"/")) for key in _keys(call.body)]
@@ -224,18 +309,33 @@ def _command(sent: SentEntry, call: Call) -> ImportEntry:
     size, digest = sent.size, sent.digest
     if sent.content is not None:
         size, digest = len(sent.content), blake3(sent.content).hexdigest()
-    return ImportEntry(_tree(call.query), tuple(sent.path.split(b"/")) if sent.path else (), sent.kind, sent.mode,
-                       sent.atime, sent.mtime, sent.stamp, size, digest, sent.target,
-                       call.query.get("restore_deleted", False), call.actor)
+    return ImportEntry(
+        _tree(call.query),
+        tuple(sent.path.split(b"/")) if sent.path else (),
+        sent.kind,
+        sent.mode,
+        sent.atime,
+        sent.mtime,
+        sent.stamp,
+        size,
+        digest,
+        sent.target,
+        call.query.get("restore_deleted", False),
+        call.actor,
+    )
 
 
 def _warnings(name: str, policy: Policy | None) -> list[str]:
     warnings = []
     if policy is not None and policy.life_ms:
         fate = f"moves them to {policy.archive}" if policy.archive else "deletes them"
-        warnings.append(f"the retention policy of {name} expires the files {period_text(policy.life_ms // 1000)} after "
-                        f"their import and {fate}, whatever their times; see raftmft retention list")
+        warnings.append(
+            f"the retention policy of {name} expires the files {period_text(policy.life_ms // 1000)} after "
+            f"their import and {fate}, whatever their times; see raftmft retention list"
+        )
     if policy is not None and (policy.write_once_s or policy.holds):
-        warnings.append(f"{name} {'is write-once' if policy.write_once_s else 'has a legal hold'}, so a later import "
-                        "cannot update the files that this protects")
+        warnings.append(
+            f"{name} {'is write-once' if policy.write_once_s else 'has a legal hold'}, so a later import "
+            "cannot update the files that this protects"
+        )
     return warnings

@@ -21,10 +21,19 @@ Candidate = tuple[Path, str]
 async def preview_removal(machine: Machine, tree: int, candidates: Sequence[Candidate]) -> list[dict[str, Any]]:
     """Returns the result of each candidate, with the number of `entries` that must be removed first. Raises Refuse."""
     decisions = [machine.import_removals.decide(tree, *one) async for one in Walk().over(candidates, QUERY_COST)]
-    return await read_view(machine.path, lambda view: [
-        {"result": one.result, "reason": reworded(one.reason),
-         "entries": view.rows("SELECT count(*) FROM dentries WHERE parent = ?", one.inode)[0][0]
-         if one.kind == DIRECTORY else 0} for one in decisions])
+    return await read_view(
+        machine.path,
+        lambda view: [
+            {
+                "result": one.result,
+                "reason": reworded(one.reason),
+                "entries": view.rows("SELECT count(*) FROM dentries WHERE parent = ?", one.inode)[0][0]
+                if one.kind == DIRECTORY
+                else 0,
+            }
+            for one in decisions
+        ],
+    )
 
 
 async def remove(epoch: Epoch, tree: int, candidates: Sequence[Candidate], actor: str) -> list[dict[str, Any]]:

@@ -20,8 +20,10 @@ from raftmft.core.identity.access.views import View
 from raftmft.core.names import path_text, text_of
 from raftmft.node.config.view import StateView
 
-_GRANTEES = ("SELECT DISTINCT subdirectory, CASE kind WHEN 'user' THEN name ELSE m.user END FROM grants LEFT JOIN "
-             "memberships m ON of_group = CASE kind WHEN 'group' THEN name END WHERE folder = ? ORDER BY 1, 2")
+_GRANTEES = (
+    "SELECT DISTINCT subdirectory, CASE kind WHEN 'user' THEN name ELSE m.user END FROM grants LEFT JOIN "
+    "memberships m ON of_group = CASE kind WHEN 'group' THEN name END WHERE folder = ? ORDER BY 1, 2"
+)
 
 
 def regions(state: StateView, tree_name: str, root: int, top: Path) -> list[dict[str, Any]]:
@@ -73,8 +75,10 @@ def _owners(state: StateView, tree_name: str, top: Path) -> tuple[dict[Path, set
     for subdirectory, _ in grants:
         if USER_PLACEHOLDER in subdirectory or () not in owners:
             who = "only users of the whole folder" if () in owners else "no user"
-            return owners, (f"{who} will see these files, because they are outside the granted subdirectories; give "
-                            f"{tree_name}{subdirectory.replace(USER_PLACEHOLDER, 'USER')} as the path")
+            return owners, (
+                f"{who} will see these files, because they are outside the granted subdirectories; give "
+                f"{tree_name}{subdirectory.replace(USER_PLACEHOLDER, 'USER')} as the path"
+            )
     return owners, ""
 
 
@@ -82,14 +86,29 @@ def _problem(user: str, view: View, root: int, path: Path) -> str:
     """Returns why a user cannot list and read the files at a path of a tree, or ""."""
     if places := view.paths(root, path):
         lacking, place = min(((LIST | READ) & ~view.rule(one).rights, one) for one in places)
-        return (f"{user} has no right to {' or '.join(words_of(lacking))} these files in {path_text(place)}; see "
-                f"raftmft user show {shlex.quote(user)} --effective") if lacking else ""
-    covered = [path] if root == view.home else [at + path[len(mount.below):] for at, mount in view.mounts.items()
-                                                if mount.root == root and _contains(mount.below, path)]
+        return (
+            (
+                f"{user} has no right to {' or '.join(words_of(lacking))} these files in {path_text(place)}; see "
+                f"raftmft user show {shlex.quote(user)} --effective"
+            )
+            if lacking
+            else ""
+        )
+    covered = (
+        [path]
+        if root == view.home
+        else [
+            at + path[len(mount.below) :]
+            for at, mount in view.mounts.items()
+            if mount.root == root and _contains(mount.below, path)
+        ]
+    )
     if not covered:
         return f"{user} will not see these files, because another grant has their mount point"
-    return (f"{user} will not see these files, because a folder is mounted there; to import into that folder, give "
-            f"{str(view.label(covered[0])).rstrip('/')} as the path")
+    return (
+        f"{user} will not see these files, because a folder is mounted there; to import into that folder, give "
+        f"{str(view.label(covered[0])).rstrip('/')} as the path"
+    )
 
 
 def _login_problem(state: StateView, user: str) -> str:
@@ -101,4 +120,4 @@ def _login_problem(state: StateView, user: str) -> str:
 
 
 def _contains(directory: Path, path: Path) -> bool:
-    return path[:len(directory)] == directory
+    return path[: len(directory)] == directory

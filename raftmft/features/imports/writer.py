@@ -43,8 +43,14 @@ Result = dict[str, str]
 class Writer:
     """`may_log_content` returns whether encrypted or unencrypted content may go into the Raft log now."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, contents: Contents, inspector: Inspector,
-                 may_log_content: Callable[[bool], bool]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        contents: Contents,
+        inspector: Inspector,
+        may_log_content: Callable[[bool], bool],
+    ) -> None:
         self._machine, self._epoch, self._contents, self._inspector = machine, epoch, contents, inspector
         self._may_log_content = may_log_content
 
@@ -79,8 +85,10 @@ class Writer:
                 if result is None:
                     ended(position, await self._epoch.execute(entry, timeout_s=COMMAND_LIMIT_S))
                 else:
-                    ended(position, await self.store(entry, _once(content))
-                          if result["result"] == NEEDS_CONTENT else result)
+                    ended(
+                        position,
+                        await self.store(entry, _once(content)) if result["result"] == NEEDS_CONTENT else result,
+                    )
 
         try:
             async with trio.open_nursery() as nursery:
@@ -105,6 +113,7 @@ class Writer:
 
     async def store(self, entry: ImportEntry, content: AsyncIterator[bytes]) -> Result:
         """Imports a file through the chunk store, after its inspection. Raises like `write`."""
+
         async def commit(manifest: Manifest, digest: str, placement: int) -> Outcome:
             if manifest.size != entry.size:
                 raise BadRequest(f"the content has {manifest.size} bytes instead of {entry.size}")

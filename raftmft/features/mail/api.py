@@ -33,11 +33,23 @@ from raftmft.text.mail_addresses import address_of
 
 MAX_TESTS = 4
 _SERVER = {**dict.fromkeys(model.MailServer.fields(), str), "secrets": [str]}
-_MAIL = {"server": (_SERVER, None), "public_url": str, "link_rule": str, "allowed_hosts": [str], "blocked_hosts": [str],
-         "lacks_secrets": bool, "messages": dict.fromkeys(STATES, int), "problems": [str]}
-_BODY = (*fields_of(model.MailServer),
-         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_SECRET_CHARS)
-           for name, text in model.SECRETS.items()))
+_MAIL = {
+    "server": (_SERVER, None),
+    "public_url": str,
+    "link_rule": str,
+    "allowed_hosts": [str],
+    "blocked_hosts": [str],
+    "lacks_secrets": bool,
+    "messages": dict.fromkeys(STATES, int),
+    "problems": [str],
+}
+_BODY = (
+    *fields_of(model.MailServer),
+    *(
+        Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_SECRET_CHARS)
+        for name, text in model.SECRETS.items()
+    ),
+)
 
 
 class MailApi:
@@ -52,12 +64,23 @@ class MailApi:
         mail = f"{V1}/mail"
         return [
             Operation("GET", mail, "Show the mail server and the numbers of messages", self._show, _MAIL, OPERATOR),
-            Operation("PATCH", mail, "Set the given fields of the mail server; another server or login needs the "
-                      "secrets again", self._set, _MAIL, body=_BODY),
+            Operation(
+                "PATCH",
+                mail,
+                "Set the given fields of the mail server; another server or login needs the secrets again",
+                self._set,
+                _MAIL,
+                body=_BODY,
+            ),
             Operation("DELETE", mail, "Remove the mail server", self._remove, {}),
-            Operation("POST", f"{mail}/test", "Send a test message from this member", self._test,
-                      {"ok": bool, "answer": str, "member": str},
-                      body=(Field("to", "text", "the recipient's address", required=True),)),
+            Operation(
+                "POST",
+                f"{mail}/test",
+                "Send a test message from this member",
+                self._test,
+                {"ok": bool, "answer": str, "member": str},
+                body=(Field("to", "text", "the recipient's address", required=True),),
+            ),
         ]
 
     async def _show(self, _: Call) -> Any:
@@ -65,10 +88,16 @@ class MailApi:
         machine = self._machine
         stored, counts = stored_server(machine.settings), machine.rules.counts(MAIL)
         found = list(problems.of_settings(machine, self._vault))
-        return {"server": stored and stored.spec, "public_url": machine.options.get(PUBLIC_URL_KEY),
-                "link_rule": machine.options.get(LINK_MAIL_KEY), "allowed_hosts": list(machine.options.get(HOSTS_KEY)),
-                "blocked_hosts": list(problems.blocked_hosts(machine)), "lacks_secrets": model.NO_SECRETS in found,
-                "messages": {state: counts[state] for state in STATES}, "problems": found}
+        return {
+            "server": stored and stored.spec,
+            "public_url": machine.options.get(PUBLIC_URL_KEY),
+            "link_rule": machine.options.get(LINK_MAIL_KEY),
+            "allowed_hosts": list(machine.options.get(HOSTS_KEY)),
+            "blocked_hosts": list(problems.blocked_hosts(machine)),
+            "lacks_secrets": model.NO_SECRETS in found,
+            "messages": {state: counts[state] for state in STATES},
+            "problems": found,
+        }
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -109,8 +138,11 @@ class MailApi:
 
     async def _send_test(self, to: str) -> dict[str, Any]:
         site, has_url = site_of(self._machine), self._machine.options.get(PUBLIC_URL_KEY)
-        letter = Letter(f"Test message from {site}", [f"An administrator has sent this test. {site} can send mail."],
-                        button=Button(f"Open {site}", "/") if has_url else None)
+        letter = Letter(
+            f"Test message from {site}",
+            [f"An administrator has sent this test. {site} can send mail."],
+            button=Button(f"Open {site}", "/") if has_url else None,
+        )
         # It has no token yet, so the secret is tested too.
         mailer = Mailer(self._machine, self._vault, self._settings, self._epoch)
         try:

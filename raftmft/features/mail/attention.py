@@ -28,8 +28,10 @@ def entries(machine: Machine, vault: Sealer, now_ms: int) -> Iterator[Entry]:
     if not counts[WAITING] or machine.settings.is_paused:
         return
     if errors := backlog.delayed(DELAYED_AFTER_ATTEMPTS, now_ms - DELAYED_AFTER_MS):
-        text = (f"{'At least ' if counts[WAITING] > MAX_EVENTS_EXAMINED else ''}{_messages(len(errors))} "
-                f"{'is' if len(errors) == 1 else 'are'} delayed{_cause(next(filter(None, errors), ''))}")
+        text = (
+            f"{'At least ' if counts[WAITING] > MAX_EVENTS_EXAMINED else ''}{_messages(len(errors))} "
+            f"{'is' if len(errors) == 1 else 'are'} delayed{_cause(next(filter(None, errors), ''))}"
+        )
         yield Entry(DELAYED, len(errors), text, f"raftmft event list --waiting --rule {MAIL}")
 
 

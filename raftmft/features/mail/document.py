@@ -23,8 +23,9 @@ def export_server(export: Export) -> Fields:
     """Returns the section."""
     if (stored := stored_server(export.stored.settings)) is None:
         return {}
-    return (without_defaults(_fields(stored.spec), model.MailServer.defaults())
-            | {name: reference(f"mail/{name}") for name in stored.spec["secrets"]})
+    return without_defaults(_fields(stored.spec), model.MailServer.defaults()) | {
+        name: reference(f"mail/{name}") for name in stored.spec["secrets"]
+    }
 
 
 def omitted_secrets(export: Export) -> Iterator[str]:
@@ -63,8 +64,9 @@ def _plan_server(plan: Plan, before: StoredServer | None, given: Fields) -> None
         plan.describe("change" if before else "add", KIND, spec["server"], words)
 
 
-def _sealed(plan: Plan, before: StoredServer | None, spec: Fields, values: dict[str, str],
-            references: dict[str, Reference]) -> bytes:
+def _sealed(
+    plan: Plan, before: StoredServer | None, spec: Fields, values: dict[str, str], references: dict[str, Reference]
+) -> bytes:
     opened = plan.keyring.peek(model.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else {}
     known = (stored if before and model.has_same_receiver(before.spec, spec) else {}) | values

@@ -25,7 +25,7 @@ from raftmft.node.config.sections import Section
 GAUGES = {
     "mail_waiting": "Mail messages of the cluster, such as invitations, that are queued or waiting for a retry",
     "mail_delayed": "Waiting mail messages that have failed three times, are 15 minutes old or are held by an "
-                    "outage, among 1,000 of them",
+    "outage, among 1,000 of them",
     "mail_failed": "Mail messages that have failed in the last 7 days, without dropped ones and users' typos",
 }
 COUNTERS = {"mail_sent": "Mail messages of the whole cluster that a mail server has accepted, without those of rules"}
@@ -34,8 +34,16 @@ COUNTERS = {"mail_sent": "Mail messages of the whole cluster that a mail server 
 class MailFeature(Feature):
     """The feature of rules delivers the queued messages with `mailer`, and sets `rules_using`."""
 
-    sections = {"mail": Section(MailServerInFile, "the cluster's mail server", document.export_server, needs_admin=True,
-                                is_named=False, level=RELEASE_0_4)}
+    sections = {
+        "mail": Section(
+            MailServerInFile,
+            "the cluster's mail server",
+            document.export_server,
+            needs_admin=True,
+            is_named=False,
+            level=RELEASE_0_4,
+        )
+    }
     panel = "mail"
     gauges, counters = GAUGES, COUNTERS
     plan = staticmethod(document.plan_all)
@@ -52,8 +60,10 @@ class MailFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*MailApi(self._machine, node.epoch, node.vault, node.settings).operations(),
-                *MailPreviews(node.state, node.epoch, lambda view: self.rules_using(view)).operations()]
+        return [
+            *MailApi(self._machine, node.epoch, node.vault, node.settings).operations(),
+            *MailPreviews(node.state, node.epoch, lambda view: self.rules_using(view)).operations(),
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         return attention.entries(self._machine, self._node.vault, now_ms)
@@ -62,13 +72,23 @@ class MailFeature(Feature):
         if (stored := stored_server(self._machine.settings)) is None:
             return []
         problem = next(problems.of_settings(self._machine, self._node.vault), "")
-        return [judged("mail", problem or f"the mail server is {stored.spec['server']}", "see raftmft mail show",
-                       warning=bool(problem))]
+        return [
+            judged(
+                "mail",
+                problem or f"the mail server is {stored.spec['server']}",
+                "see raftmft mail show",
+                warning=bool(problem),
+            )
+        ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         counts = self._machine.rules.counts(MAIL)
-        return {"mail_waiting": counts[WAITING], "mail_delayed": count_of(status, attention.DELAYED),
-                "mail_failed": counts[FAILED], "mail_sent": counts[DONE]}
+        return {
+            "mail_waiting": counts[WAITING],
+            "mail_delayed": count_of(status, attention.DELAYED),
+            "mail_failed": counts[FAILED],
+            "mail_sent": counts[DONE],
+        }
 
     @staticmethod
     def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:

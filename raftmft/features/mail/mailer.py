@@ -46,8 +46,9 @@ class NotAccepted(Failed):
 
 def site_of(machine: Machine) -> str:
     """Returns the name under which the cluster appears in mail."""
-    return str(machine.options.get(SITE_NAME_KEY) or urlsplit(machine.options.get(PUBLIC_URL_KEY)).hostname
-               or "raftmft")
+    return str(
+        machine.options.get(SITE_NAME_KEY) or urlsplit(machine.options.get(PUBLIC_URL_KEY)).hostname or "raftmft"
+    )
 
 
 class Mailer:
@@ -85,11 +86,23 @@ class Mailer:
         if (stored := stored_server(self._machine.settings)) is None:
             raise Failed(NO_SERVER)
         spec = stored.spec
-        return {**spec, **(model.secrets_of(stored, self._vault) if with_secrets else {}),
-                "from": sender or spec["from"], "user": spec["user"] or (spec["from"] if token_url_of(spec) else "")}
+        return {
+            **spec,
+            **(model.secrets_of(stored, self._vault) if with_secrets else {}),
+            "from": sender or spec["from"],
+            "user": spec["user"] or (spec["from"] if token_url_of(spec) else ""),
+        }
 
-    async def send(self, template: str, letter: Letter, to: str, *, key: str = "", secret: str = "",
-                   connected: Callable[[], None] = lambda: None) -> str:
+    async def send(
+        self,
+        template: str,
+        letter: Letter,
+        to: str,
+        *,
+        key: str = "",
+        secret: str = "",
+        connected: Callable[[], None] = lambda: None,
+    ) -> str:
         """Sends a letter now, and returns the server's reply. Raises Failed or RaftmftError.
 
         Only a refusal of the recipient or the content is final. The same `key` gives the same Message-ID. The `secret`
@@ -99,21 +112,29 @@ class Mailer:
         if not (origin := self._machine.options.get(PUBLIC_URL_KEY)) and letter.button:
             raise Failed(NO_URL)
         message = render.with_headers(
-            render.content_of(letter, site, origin), key or secrets.token_hex(16),
-            clipped(render.plain(letter.subject), render.MAX_SUBJECT_CHARS), options["from"], [to],
-            name=render.name_of(letter, site), reply_to=letter.reply_to)
+            render.content_of(letter, site, origin),
+            key or secrets.token_hex(16),
+            clipped(render.plain(letter.subject), render.MAX_SUBJECT_CHARS),
+            options["from"],
+            [to],
+            name=render.name_of(letter, site),
+            reply_to=letter.reply_to,
+        )
         recipients = Recipients([to], "", connected)
         with trio.move_on_after(MAX_SEND_S) as limit:
             await self.transmit(options, message, recipients, [secret, letter.code])
         if recipients.confirmation:
             return f"SMTP {recipients.confirmation}"
         if limit.cancelled_caught:
-            raise Failed(f"{options['server']} did not finish within {MAX_SEND_S:.0f} s; check its port and encryption",
-                         unavailable=True)
+            raise Failed(
+                f"{options['server']} did not finish within {MAX_SEND_S:.0f} s; check its port and encryption",
+                unavailable=True,
+            )
         raise NotAccepted(options["server"], recipients)
 
-    async def transmit(self, options: Options, message: bytes, recipients: Recipients,
-                       tokens: Sequence[str] = ()) -> None:
+    async def transmit(
+        self, options: Options, message: bytes, recipients: Recipients, tokens: Sequence[str] = ()
+    ) -> None:
         """Like smtp.send, but its errors are never final, because an administrator can correct the settings."""
         if self._machine.settings.is_paused:
             raise Failed(PAUSED)
@@ -141,5 +162,6 @@ class Mailer:
                 self._tokens.forget(access_token)
             hint = "check the login and the sender, then run raftmft mail test" if refusal.final else "see its log"
             # After the refusal of a cached token, the next probe follows promptly with a new one.
-            raise Failed(f"{refusal}; {hint}", unavailable=True,
-                         login_refused=refusal.login_refused and not may_be_revoked) from None
+            raise Failed(
+                f"{refusal}; {hint}", unavailable=True, login_refused=refusal.login_refused and not may_be_revoked
+            ) from None

@@ -28,8 +28,11 @@ from raftmft.text.mail_addresses import address_of
 
 SEALED_AS = "secrets of the mail server"
 MAX_PEM_CHARS, MAX_SECRET_CHARS = 64 << 10, 4096
-SECRETS = {"password": "the user's password", "client_secret": "OAuth: the client secret",
-           "refresh_token": "OAuth: a refresh token, which Google requires"}
+SECRETS = {
+    "password": "the user's password",
+    "client_secret": "OAuth: the client secret",
+    "refresh_token": "OAuth: a refresh token, which Google requires",
+}
 NO_SECRETS = "the secrets of the mail server are not available; give them with raftmft mail set"
 _OAUTH = ("tenant", "token_url", "client_id", "scope")
 _RECEIVER = ("server", "tls", "ca", "user", "tenant", "token_url", "client_id")
@@ -59,11 +62,14 @@ class MailServer(Resource):
 
     server: _Word = Field("", description="the SMTP server, as HOST or HOST:PORT")
     sender: Annotated[Line, AfterValidator(lambda text: text and address_of(text))] = Field(
-        "", alias="from", description="the sender's address, like files@example.org")
+        "", alias="from", description="the sender's address, like files@example.org"
+    )
     tls: Literal["starttls", "implicit", "no"] = Field(
-        "starttls", description="the encryption: starttls (port 587, the default), implicit (465) or no (25)")
+        "starttls", description="the encryption: starttls (port 587, the default), implicit (465) or no (25)"
+    )
     ca: Annotated[str, Field(max_length=MAX_PEM_CHARS), values.from_text(_certificates)] = Field(
-        "", description="the only trusted CAs for the server and the token URL, in PEM format; default: the system's")
+        "", description="the only trusted CAs for the server and the token URL, in PEM format; default: the system's"
+    )
     user: _Word = Field("", description="the user for the login; default with OAuth: the sender's address")
     tenant: _Word = Field("", description="OAuth with Microsoft 365: the ID or domain of the tenant")
     token_url: _Word = Field("", description="OAuth with another provider: the URL of its token endpoint")
@@ -94,15 +100,21 @@ def changed(before: Fields, fields: Fields, secrets: Mapping[str, str | None]) -
     _check(spec)
     allowed = _possible_secrets(spec)
     if spec["tenant"] and "refresh_token" in given:
-        raise ValueError("a refresh token of Microsoft 365 would expire after 90 days; omit it, and give the "
-                         "application the permission SMTP.SendAsApp")
+        raise ValueError(
+            "a refresh token of Microsoft 365 would expire after 90 days; omit it, and give the "
+            "application the permission SMTP.SendAsApp"
+        )
     if surplus := sorted(given - set(allowed)):
-        raise ValueError("a password needs a user, and cannot be combined with OAuth" if "password" in surplus
-                         else f"{_words(surplus[0])} is only for OAuth; also give a tenant or a token URL")
+        raise ValueError(
+            "a password needs a user, and cannot be combined with OAuth"
+            if "password" in surplus
+            else f"{_words(surplus[0])} is only for OAuth; also give a tenant or a token URL"
+        )
     reused = [name for name in allowed if name in before.get("secrets", ()) and name not in secrets]
     if reused and not has_same_receiver(before, spec):
-        raise ValueError(f"give {' and '.join(map(_words, reused))} again when you change the server, its encryption "
-                         "or the login")
+        raise ValueError(
+            f"give {' and '.join(map(_words, reused))} again when you change the server, its encryption or the login"
+        )
     if allowed and allowed[0] not in (*given, *reused):
         raise ValueError(f"the login needs {_words(allowed[0])} (--{allowed[0].replace('_', '-')}-file)")
     return spec | {"secrets": sorted([*given, *reused])}

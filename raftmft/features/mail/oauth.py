@@ -47,8 +47,12 @@ class AccessTokens:
     `exchange` wraps each request (refresh_tokens.py).
     """
 
-    def __init__(self, machine: Machine, settings: Settings,
-                 exchange: Callable[[Options, Request], Awaitable[Grant]] | None = None) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        settings: Settings,
+        exchange: Callable[[Options, Request], Awaitable[Grant]] | None = None,
+    ) -> None:
         self._machine, self._settings, self._exchange = machine, settings, exchange
         self._lock = trio.Lock()
         self._options: Mapping[str, Any] = {}
@@ -70,30 +74,41 @@ class AccessTokens:
             if token := self.cached(options):
                 return token
             began_s = trio.current_time()
-            self._token, lifetime_s, _ = await (self._exchange(options, self._request) if self._exchange
-                                                else self._request(options))
+            self._token, lifetime_s, _ = await (
+                self._exchange(options, self._request) if self._exchange else self._request(options)
+            )
             self._options, self._until_s = options, began_s + min(lifetime_s, MAX_CACHED_S) - RENEW_BEFORE_S
             return self._token
 
     async def _request(self, options: Mapping[str, Any]) -> Grant:
         url, refresh_token = token_url_of(options), options.get("refresh_token", "")
-        form = {"grant_type": "refresh_token" if refresh_token else "client_credentials",
-                "client_id": options["client_id"], "client_secret": options["client_secret"],
-                "refresh_token": refresh_token,
-                "scope": options["scope"] or (MICROSOFT_SCOPE if options["tenant"] else "")}
+        form = {
+            "grant_type": "refresh_token" if refresh_token else "client_credentials",
+            "client_id": options["client_id"],
+            "client_secret": options["client_secret"],
+            "refresh_token": refresh_token,
+            "scope": options["scope"] or (MICROSOFT_SCOPE if options["tenant"] else ""),
+        }
         body = urlencode({name: value for name, value in form.items() if value}).encode()
-        answer = await http.request(self._machine, self._settings, "POST", url, _HEADERS, body, ca=options["ca"],
-                                    most_bytes=MAX_ANSWER_BYTES)
+        answer = await http.request(
+            self._machine, self._settings, "POST", url, _HEADERS, body, ca=options["ca"], most_bytes=MAX_ANSWER_BYTES
+        )
         fields = _object_in(answer.body)
         token, lifetime = fields.get("access_token"), str(fields.get("expires_in"))
         if answer.status == 200 and isinstance(token, str) and re.fullmatch(r"[!-~]+", token):
             rotated = fields.get("refresh_token")
-            return Grant(token, int(lifetime) if re.fullmatch(r"[0-9]{1,9}", lifetime) else MAX_CACHED_S,
-                         rotated if isinstance(rotated, str) and re.fullmatch(r"[ -~]+", rotated) else "")
+            return Grant(
+                token,
+                int(lifetime) if re.fullmatch(r"[0-9]{1,9}", lifetime) else MAX_CACHED_S,
+                rotated if isinstance(rotated, str) and re.fullmatch(r"[ -~]+", rotated) else "",
+            )
         reason = ": ".join(str(fields[name]) for name in ("error", "error_description") if fields.get(name))
         reason = without_secrets(" ".join(reason.split()), [options["client_secret"], refresh_token])
-        raise Failed(f"{urlsplit(url).netloc} issued no access token ({clipped(reason, 240) or answer.status_text}); "
-                     "check the OAuth settings with raftmft mail show", retry_after_s=answer.retry_after_s)
+        raise Failed(
+            f"{urlsplit(url).netloc} issued no access token ({clipped(reason, 240) or answer.status_text}); "
+            "check the OAuth settings with raftmft mail show",
+            retry_after_s=answer.retry_after_s,
+        )
 
 
 def _object_in(body: bytes) -> dict[str, Any]:

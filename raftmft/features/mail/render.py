@@ -38,52 +38,77 @@ def plain(text: str) -> str:
 
 def content_of(letter: Letter, site: str, origin: str) -> Message:
     """Returns the body of a message, with a text part and an HTML part. `origin` precedes the button's path."""
-    return MIMEMultipart("alternative", None, [_part("plain", as_text(letter, site, origin)),
-                                               _part("html", as_html(letter, site, origin))])
+    return MIMEMultipart(
+        "alternative",
+        None,
+        [_part("plain", as_text(letter, site, origin)), _part("html", as_html(letter, site, origin))],
+    )
 
 
 def as_text(letter: Letter, site: str, origin: str) -> str:
     """Returns the text part."""
-    blocks = [*map(plain, letter.paragraphs),
-              "\n".join(f"> {line}".rstrip() for line in _quoted_lines(letter)),
-              "\n".join(f"- {plain(item)}" for item in letter.items),
-              letter.code and f"    {plain(letter.code)}",
-              f"{plain(letter.button.label)}:\n{origin}{letter.button.path}" if letter.button else "",
-              *map(plain, letter.closing), f"-- \n{plain(site)}"]
+    blocks = [
+        *map(plain, letter.paragraphs),
+        "\n".join(f"> {line}".rstrip() for line in _quoted_lines(letter)),
+        "\n".join(f"- {plain(item)}" for item in letter.items),
+        letter.code and f"    {plain(letter.code)}",
+        f"{plain(letter.button.label)}:\n{origin}{letter.button.path}" if letter.button else "",
+        *map(plain, letter.closing),
+        f"-- \n{plain(site)}",
+    ]
     return "\n\n".join(filter(None, blocks)) + "\n"
 
 
 def as_html(letter: Letter, site: str, origin: str) -> str:
     """Returns the HTML part."""
-    blocks = [f'<p style="{_BLOCK};font-weight:bold;color:#57606a">{_html(site)}</p>',
-              *(f'<p style="{_BLOCK}">{_html(text)}</p>' for text in letter.paragraphs if text)]
+    blocks = [
+        f'<p style="{_BLOCK};font-weight:bold;color:#57606a">{_html(site)}</p>',
+        *(f'<p style="{_BLOCK}">{_html(text)}</p>' for text in letter.paragraphs if text),
+    ]
     if lines := _quoted_lines(letter):
-        blocks.append(f'<blockquote dir="auto" style="{_BLOCK};padding:0 0 0 12px;border-left:3px solid #c4ccd4">'
-                      f'{"<br>".join(map(escape, lines))}</blockquote>')
+        blocks.append(
+            f'<blockquote dir="auto" style="{_BLOCK};padding:0 0 0 12px;border-left:3px solid #c4ccd4">'
+            f"{'<br>'.join(map(escape, lines))}</blockquote>"
+        )
     if letter.items:
-        blocks.append(f'<ul style="{_BLOCK};padding:0 0 0 24px">'
-                      f'{"".join(f"<li>{_html(item)}</li>" for item in letter.items)}</ul>')
+        blocks.append(
+            f'<ul style="{_BLOCK};padding:0 0 0 24px">'
+            f"{''.join(f'<li>{_html(item)}</li>' for item in letter.items)}</ul>"
+        )
     if letter.code:
-        blocks.append(f'<p style="{_BLOCK};font-family:Consolas,Menlo,monospace;font-size:28px;line-height:36px;'
-                      f'letter-spacing:2px">{_html(letter.code)}</p>')
+        blocks.append(
+            f'<p style="{_BLOCK};font-family:Consolas,Menlo,monospace;font-size:28px;line-height:36px;'
+            f'letter-spacing:2px">{_html(letter.code)}</p>'
+        )
     closing = [f'<p style="{_SMALL}">{_html(text)}</p>' for text in letter.closing if text]
     if letter.button:
         url = escape(origin + letter.button.path)
-        blocks.append('<table role="presentation" cellspacing="0" cellpadding="0" style="margin:8px 0 24px"><tr>'
-                      f'<td bgcolor="{_ACCENT}" style="border-radius:6px;padding:12px 24px"><a href="{url}" '
-                      f'style="{_FONT};color:#ffffff;font-weight:bold;text-decoration:none;display:block">'
-                      f"{_html(letter.button.label)}</a></td></tr></table>")
-        closing.append(f'<p style="{_SMALL}">If the button does not work, copy this address into your browser:<br>'
-                       f'<span style="word-break:break-all">{url}</span></p>')
-    return "\n".join([
-        '<!DOCTYPE html>\n<html lang="en"><head><meta charset="utf-8">',
-        '<meta name="viewport" content="width=device-width, initial-scale=1">',
-        f'<title>{_html(letter.subject)}</title></head><body style="margin:0;background:#ffffff">',
-        '<!--[if mso]><table role="presentation" width="600"><tr><td><![endif]-->',
-        '<table role="presentation" width="100%" cellspacing="0" cellpadding="0" '
-        'style="max-width:600px;table-layout:fixed">',
-        f'<tr><td style="padding:24px;{_FONT};word-wrap:break-word">', *blocks, *closing, "</td></tr></table>",
-        "<!--[if mso]></td></tr></table><![endif]-->", "</body></html>\n"])
+        blocks.append(
+            '<table role="presentation" cellspacing="0" cellpadding="0" style="margin:8px 0 24px"><tr>'
+            f'<td bgcolor="{_ACCENT}" style="border-radius:6px;padding:12px 24px"><a href="{url}" '
+            f'style="{_FONT};color:#ffffff;font-weight:bold;text-decoration:none;display:block">'
+            f"{_html(letter.button.label)}</a></td></tr></table>"
+        )
+        closing.append(
+            f'<p style="{_SMALL}">If the button does not work, copy this address into your browser:<br>'
+            f'<span style="word-break:break-all">{url}</span></p>'
+        )
+    return "\n".join(
+        [
+            '<!DOCTYPE html>\n<html lang="en"><head><meta charset="utf-8">',
+            '<meta name="viewport" content="width=device-width, initial-scale=1">',
+            f'<title>{_html(letter.subject)}</title></head><body style="margin:0;background:#ffffff">',
+            '<!--[if mso]><table role="presentation" width="600"><tr><td><![endif]-->',
+            '<table role="presentation" width="100%" cellspacing="0" cellpadding="0" '
+            'style="max-width:600px;table-layout:fixed">',
+            f'<tr><td style="padding:24px;{_FONT};word-wrap:break-word">',
+            *blocks,
+            *closing,
+            "</td></tr></table>",
+            "<!--[if mso]></td></tr></table><![endif]-->",
+            "</body></html>\n",
+        ]
+    )
 
 
 def name_of(letter: Letter, site: str) -> str:
@@ -92,8 +117,9 @@ def name_of(letter: Letter, site: str) -> str:
     return f"{sender} via {plain(site)}" if sender else plain(site)
 
 
-def with_headers(content: Message, key: str, subject: str, sender: str, to: Sequence[str], *, name: str = "",
-                 reply_to: str = "") -> bytes:
+def with_headers(
+    content: Message, key: str, subject: str, sender: str, to: Sequence[str], *, name: str = "", reply_to: str = ""
+) -> bytes:
     """Returns the complete message. The same `key` gives the same Message-ID. `subject` and `name` are one line.
 
     The headers are ASCII if any recipient can get the message without SMTPUTF8.

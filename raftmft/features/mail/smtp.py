@@ -40,8 +40,14 @@ class Server:
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Server:
         """Reads the options of an action, or the settings of the cluster's server."""
-        return cls(options["server"], options["from"], options["tls"], options["ca"], options["user"],
-                   options.get("password", "").rstrip("\r\n"))
+        return cls(
+            options["server"],
+            options["from"],
+            options["tls"],
+            options["ca"],
+            options["user"],
+            options.get("password", "").rstrip("\r\n"),
+        )
 
     @property
     def endpoint(self) -> tuple[str, int]:
@@ -53,8 +59,16 @@ class SessionRefused(Failed):
     """The server has refused the connection, the login or the sender. A quota is never `final`."""
 
 
-async def send(machine: Machine, settings: Settings, server: Server, message: bytes, recipients: Recipients, *,
-               tokens: Sequence[str] = (), is_shared: bool = False) -> None:
+async def send(
+    machine: Machine,
+    settings: Settings,
+    server: Server,
+    message: bytes,
+    recipients: Recipients,
+    *,
+    tokens: Sequence[str] = (),
+    is_shared: bool = False,
+) -> None:
     """Sends a message, and records the replies in `recipients`. Raises Failed if it fails for all of them.
 
     `tokens` are secrets in the message, which are removed from the replies. The sessions are limited if the server
@@ -63,15 +77,23 @@ async def send(machine: Machine, settings: Settings, server: Server, message: by
     hide = partial(_hidden, server, tokens)
     login = replace(server, sender=server.sender.rpartition("@")[2])
     try:
-        await asyncio_bridge.run(machine, settings, "aiosmtplib", server.endpoint[0],
-                                 partial(_session, server, message, recipients, hide), login,
-                                 (server.endpoint, server.user), MAX_SESSIONS if is_shared or server.user else 0)
+        await asyncio_bridge.run(
+            machine,
+            settings,
+            "aiosmtplib",
+            server.endpoint[0],
+            partial(_session, server, message, recipients, hide),
+            login,
+            (server.endpoint, server.user),
+            MAX_SESSIONS if is_shared or server.user else 0,
+        )
     except Failed as failure:
         raise type(failure)(hide(str(failure)), final=failure.final).caused_by(failure) from None
 
 
 async def reach(machine: Machine, settings: Settings, server: Server) -> None:
     """Raises Failed unless the server greets this member, and its certificate is trusted. It does not log in."""
+
     async def greet(_: asyncio_bridge.Session) -> None:
         import aiosmtplib
 
@@ -83,13 +105,20 @@ async def reach(machine: Machine, settings: Settings, server: Server) -> None:
 
 def _new_client(kind: Callable[..., Any], server: Server) -> Any:
     host, port = server.endpoint
-    return kind(hostname=host, port=port, use_tls=server.tls == "implicit", start_tls=server.tls == "starttls",
-                tls_context=None if server.tls == "no" else allowed_addresses.tls_context(server.ca),
-                local_hostname=server.sender.split("@")[1], timeout=None)
+    return kind(
+        hostname=host,
+        port=port,
+        use_tls=server.tls == "implicit",
+        start_tls=server.tls == "starttls",
+        tls_context=None if server.tls == "no" else allowed_addresses.tls_context(server.ca),
+        local_hostname=server.sender.split("@")[1],
+        timeout=None,
+    )
 
 
-async def _session(server: Server, message: bytes, recipients: Recipients, hide: Callable[[str], str],
-                   session: asyncio_bridge.Session) -> None:
+async def _session(
+    server: Server, message: bytes, recipients: Recipients, hide: Callable[[str], str], session: asyncio_bridge.Session
+) -> None:
     """Servers limit the messages of a session with all kinds of replies, so only a new session's refusal counts."""
     import aiosmtplib
 
@@ -101,8 +130,12 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
             return self.last_reply
 
     def refusal(code: int, text: str) -> Failed:
-        return SessionRefused(f"{host} answered {reply_text(code, hide(text))}", unavailable=True,
-                              final=classify(stage, code, text).is_final, login_refused=stage == AUTH and code >= 500)
+        return SessionRefused(
+            f"{host} answered {reply_text(code, hide(text))}",
+            unavailable=True,
+            final=classify(stage, code, text).is_final,
+            login_refused=stage == AUTH and code >= 500,
+        )
 
     def reject(addresses: list[str], code: int, text: str) -> None:
         if session.client:
@@ -218,10 +251,10 @@ def _hidden(server: Server, tokens: Sequence[str], text: str) -> str:
         tokens = [*tokens, server.access_token, b64encode(login.encode()).decode()]
     elif server.password:
         tokens = [*tokens, b64encode(f"\0{server.user}\0{server.password}".encode()).decode()]
-    parts = {token[at:at + MIN_PART_CHARS] for token in tokens for at in range(len(token) - MIN_PART_CHARS + 1)}
+    parts = {token[at : at + MIN_PART_CHARS] for token in tokens for at in range(len(token) - MIN_PART_CHARS + 1)}
 
     def shown(match: re.Match[str]) -> str:
         word = match[0]
-        return HIDDEN if any(word[at:at + MIN_PART_CHARS] in parts for at in range(len(word))) else word
+        return HIDDEN if any(word[at : at + MIN_PART_CHARS] in parts for at in range(len(word))) else word
 
     return re.sub(r"\S+", shown, without_secrets(text[:4096], [server.password, *tokens]))

@@ -46,14 +46,27 @@ JOB = {"name": str, **_SETTINGS, "location": str, **STATUS}
 
 def jobs_of(view: StateView, user: str) -> list[str]:
     """Returns the jobs that store their files as this account, and not as an earlier one with the same name."""
-    return [name for name, in view.pulls.rows(
-        "SELECT name FROM pull_jobs WHERE uid = (SELECT uid FROM users WHERE name = ?) ORDER BY name", user)]
+    return [
+        name
+        for (name,) in view.pulls.rows(
+            "SELECT name FROM pull_jobs WHERE uid = (SELECT uid FROM users WHERE name = ?) ORDER BY name", user
+        )
+    ]
 
 
 _CONNECTION = {"connection": "json_extract(settings, '$.connection')"}
-_LIST = PagedList("jobs", "pull_jobs", PULL_JOBS, searched=_CONNECTION, of_user=jobs_of, orders={
-    "state": f"NOT (error != '' OR {IS_TROUBLED})", **_CONNECTION,
-    "last_run": "(SELECT max(id) FROM pull_runs WHERE job = pull_jobs.id)"})
+_LIST = PagedList(
+    "jobs",
+    "pull_jobs",
+    PULL_JOBS,
+    searched=_CONNECTION,
+    of_user=jobs_of,
+    orders={
+        "state": f"NOT (error != '' OR {IS_TROUBLED})",
+        **_CONNECTION,
+        "last_run": "(SELECT max(id) FROM pull_runs WHERE job = pull_jobs.id)",
+    },
+)
 
 
 async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
@@ -73,8 +86,9 @@ def require_level_13(machine: Machine) -> None:
 class PullJobsApi:
     """The operations behind `raftmft job add`, `set`, `list`, `show`, `skip-existing` and `remove`."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, service: PullService,
-                 troubled: Callable[[], Collection[str]] = tuple) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, service: PullService, troubled: Callable[[], Collection[str]] = tuple
+    ) -> None:
         self._troubled = troubled
         self._machine, self._epoch, self._service = machine, epoch, service
 
@@ -82,19 +96,45 @@ class PullJobsApi:
         """Returns the operations."""
         every, one = f"{V1}/jobs", f"{V1}/jobs/{{name}}"
         return [
-            Operation("GET", every, "List the pull jobs with their last and next runs", self._list, {"jobs": [JOB]},
-                      query=_LIST.fields),
-            Operation("POST", every, "Add a pull job", self._set, JOB | {"skipped": int},
-                      body=(Field("name", "text", "the new job's name", required=True), *_BODY,
-                            Field("skip_existing", "flag", "never take the files that are on the server now"))),
-            Operation("POST", f"{one}/skip-existing", "Make a pull job skip the files that are on the server now",
-                      self._skip_existing, {"files": int}),
+            Operation(
+                "GET",
+                every,
+                "List the pull jobs with their last and next runs",
+                self._list,
+                {"jobs": [JOB]},
+                query=_LIST.fields,
+            ),
+            Operation(
+                "POST",
+                every,
+                "Add a pull job",
+                self._set,
+                JOB | {"skipped": int},
+                body=(
+                    Field("name", "text", "the new job's name", required=True),
+                    *_BODY,
+                    Field("skip_existing", "flag", "never take the files that are on the server now"),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{one}/skip-existing",
+                "Make a pull job skip the files that are on the server now",
+                self._skip_existing,
+                {"files": int},
+            ),
             Operation("GET", one, "Show a pull job", self._show, JOB),
             Operation("PATCH", one, "Change the given fields of a pull job", self._set, JOB, body=_BODY),
             Operation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
-            Operation("GET", f"{V1}/impact/job-remove",
-                      "Preview the effects of `raftmft job remove`, without changing anything", self._preview, SHAPE,
-                      ADMIN, query=(Field("name", "text", "the job's name", required=True),)),
+            Operation(
+                "GET",
+                f"{V1}/impact/job-remove",
+                "Preview the effects of `raftmft job remove`, without changing anything",
+                self._preview,
+                SHAPE,
+                ADMIN,
+                query=(Field("name", "text", "the job's name", required=True),),
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -129,8 +169,9 @@ class PullJobsApi:
         location = target.location if target and "to" in call.body else ""  # naming the target confirms it
         if before is None or settings != before.settings or binds_user or location not in ("", before.location):
             first = replace(settings, enabled=False) if skips else settings
-            await self._epoch.value(PullJobSet(name, before.version if before else 0, first.encode(), binds_user,
-                                               call.actor, location))
+            await self._epoch.value(
+                PullJobSet(name, before.version if before else 0, first.encode(), binds_user, call.actor, location)
+            )
         skipped = await self._skip_and_enable(name, settings, call.actor) if skips else 0
         job = await known_job(machine, self._epoch, name)
         shown = self._shown(job, {})
@@ -139,8 +180,11 @@ class PullJobsApi:
         doubts += [line for *names, line in subdirectories.of_archives(others) if name in names][:MAX_WARNINGS]
         saved = PullJobSet(name, job.version, job.settings.encode())
         doubts += await read_view(machine.path, lambda view: circulation_warnings(view, [saved]))
-        shown["warnings"] = [*shown["problems"], *impact.of_change(before, settings, machine.settings.level),
-                             *dict.fromkeys([*shown["warnings"], *doubts])]
+        shown["warnings"] = [
+            *shown["problems"],
+            *impact.of_change(before, settings, machine.settings.level),
+            *dict.fromkeys([*shown["warnings"], *doubts]),
+        ]
         return shown if before else shown | {"skipped": skipped}
 
     async def _skip_and_enable(self, name: str, settings: JobSettings, actor: str) -> int:
@@ -149,8 +193,11 @@ class PullJobsApi:
         try:
             count = await skip_listed(self._machine, self._epoch, job, await self._service.listing(job), actor)
         except RaftmftError as error:
-            raise Rejected(Code.CONFLICT, f"the job {name} was added, but is disabled until you run raftmft job "
-                                          f"skip-existing {name} and raftmft job enable {name}: {error}") from None
+            raise Rejected(
+                Code.CONFLICT,
+                f"the job {name} was added, but is disabled until you run raftmft job "
+                f"skip-existing {name} and raftmft job enable {name}: {error}",
+            ) from None
         if settings.enabled:
             await self._epoch.value(PullJobSet(name, job.version, settings.encode(), actor=actor))
         return count
@@ -185,5 +232,9 @@ class PullJobsApi:
         health = JobHealth(self._machine, job, now_ms())
         of_run = progress.get(health.running.id) if health.running else None
         location = health.target.location if health.target else ""
-        return {"name": job.name, **fields_in(job.settings), "location": location,
-                **shown_status(self._machine, health, of_run)}
+        return {
+            "name": job.name,
+            **fields_in(job.settings),
+            "location": location,
+            **shown_status(self._machine, health, of_run),
+        }

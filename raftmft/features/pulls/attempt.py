@@ -72,13 +72,17 @@ MAX_RECHECKED_FILES, MAX_RECHECKED_BYTES = 20, 64 << 20
 """Limits the kept files without a time that a run reads again, because nothing else would show a rewrite."""
 MAX_WASTED_FILES = 2
 """After this many downloads that were not stored, a listing checks whether they have used up the files."""
-LOSING = ("files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
-          "shows, and then run raftmft job acknowledge")
+LOSING = (
+    "files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
+    "shows, and then run raftmft job acknowledge"
+)
 MAX_RESCUED_FILES, MAX_RESCUED_BYTES = 10, 1 << 30
 AFTER_RESCUED = "it waits for a rescued earlier version, which would replace it; see raftmft inspection list"
 AWAITS_DATA = "it is a marker for a rule, and a file before it has not been stored"
-RESCUING = ("the job has rescued as much as it may, so it opens no other files; fix the cause that raftmft inspection "
-            "list shows and run the job, or delete the files with raftmft inspection drop")
+RESCUING = (
+    "the job has rescued as much as it may, so it opens no other files; fix the cause that raftmft inspection "
+    "list shows and run the job, or delete the files with raftmft inspection drop"
+)
 _T = TypeVar("_T")
 
 
@@ -93,16 +97,35 @@ class KeepsLosing(RaftmftError):
 class Attempt:
     """`report` is valid also after `perform` has failed. `has_unsettled` says that files were still changing."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, job: Job, run: Run, fetcher: Fetcher, open_session: OpenSession,
-                 progress: Progress, rescuer: Rescuer, index: JobIndex) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        job: Job,
+        run: Run,
+        fetcher: Fetcher,
+        open_session: OpenSession,
+        progress: Progress,
+        rescuer: Rescuer,
+        index: JobIndex,
+    ) -> None:
         self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
         self._fetcher, self._progress, self._profiles = fetcher, progress, machine.profiles
         self._directories = Directories(machine, index, job, fetcher)
         self._planner = Planner(machine, job, self._directories, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
-        self._taker = Taker(job, self._planner, fetcher, self._recorder, self._removal, open_session, progress,
-                            self._check_user, rescuer)
+        self._taker = Taker(
+            job,
+            self._planner,
+            fetcher,
+            self._recorder,
+            self._removal,
+            open_session,
+            progress,
+            self._check_user,
+            rescuer,
+        )
         self._rescuer = rescuer
         self._first_seen_s: dict[tuple[bytes, int], float] = {}
         self._held: list[RemoteFile] = []
@@ -154,8 +177,9 @@ class Attempt:
         self._progress.begin("listing")
         self._has_worked = self._taker.may_have_lost = False
         selection = await self._persistently(self._directories.selection)
-        listing = await self._persistently(partial(list_job, self._fetcher, self._store, self._job,
-                                                   selection, is_suspected=self._has_moving_times))
+        listing = await self._persistently(
+            partial(list_job, self._fetcher, self._store, self._job, selection, is_suspected=self._has_moving_times)
+        )
         self._has_moving_times |= bool(listing.moving)
         return listing
 
@@ -182,26 +206,37 @@ class Attempt:
             self.report.add_problem(path, reason)
         await self._removal.record_vanished(listing)
         survey = await self._persistently(partial(self._planner.survey, listing))
-        await self._recorder.recognize([(record, self._planner.with_marker(listing, key))
-                                        async for key, record in sliced(survey.respelled.items())])
+        await self._recorder.recognize(
+            [
+                (record, self._planner.with_marker(listing, key))
+                async for key, record in sliced(survey.respelled.items())
+            ]
+        )
         self._taker.unchanged += len(survey.respelled)
         self.report.unchanged = self._taker.unchanged
         if self._planner.level >= RELEASE_0_5:
-            self.report.warnings = await subdirectories.of_listing(self._job.name, self._settings, listing,
-                                                                   self._directories)
+            self.report.warnings = await subdirectories.of_listing(
+                self._job.name, self._settings, listing, self._directories
+            )
         for record in survey.held:
             if problem := self._planner.inspection_problem(record):
                 self.report.add_problem(text_of(record.path), problem)
-        decisions = [decision async for key in sliced(listing.files)
-                     if (decision := self._planner.decide(listing, key)).action != Action.IGNORE]
+        decisions = [
+            decision
+            async for key in sliced(listing.files)
+            if (decision := self._planner.decide(listing, key)).action != Action.IGNORE
+        ]
         self.report.listed = len(decisions)
         if self._planner.is_accounting:
             self.report.ignored = len(listing.files) - len(decisions) + len(listing.ignored)
         done = [one.file for one in decisions if one.action == Action.DONE]
         touched = [one for one in decisions if one.reason == TOUCHED]
         decisions = sorted((one for one in decisions if one.action != Action.DONE), key=oldest_first)
-        markers = {one.file async for one in sliced(decisions)
-                   if one.action == Action.TAKE and self._planner.is_rule_marker(one.file)}
+        markers = {
+            one.file
+            async for one in sliced(decisions)
+            if one.action == Action.TAKE and self._planner.is_rule_marker(one.file)
+        }
         decisions.sort(key=lambda one: (one.file.mtime or 0, one.file in markers))
         ready: list[Decision] = []
         others: list[Decision] = []
@@ -266,9 +301,14 @@ class Attempt:
 
     async def _record_waiting(self, decisions: list[Decision]) -> None:
         if self._planner.is_accounting:
-            await self._recorder.observe(WAITING, [
-                one.file async for one in sliced(decisions)
-                if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)])
+            await self._recorder.observe(
+                WAITING,
+                [
+                    one.file
+                    async for one in sliced(decisions)
+                    if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)
+                ],
+            )
 
     def _state_of(self, file: RemoteFile) -> str:
         return "" if (record := self._recorder.record_of(file)) is None else record.state
@@ -329,13 +369,19 @@ class Attempt:
                 await self._taker.fail(file, str(error))
         self.report.unchanged = self._taker.unchanged
         if (record := self._recorder.record_of(file)) is not None and (
-                decision := self._planner.by_record(file, record)) is not None:
+            decision := self._planner.by_record(file, record)
+        ) is not None:
             self._count(decision)
             if decision.reason == AWAITS_INSPECTION and self._settings.after != KEEP:
                 self._held.append(file)
             if decision.action == Action.PROBLEM:
-                log.warning("job %s: %s: %s", self._job.name, clipped(text_of(file.path)), decision.reason,
-                            extra=fields(index=self._run.id))
+                log.warning(
+                    "job %s: %s: %s",
+                    self._job.name,
+                    clipped(text_of(file.path)),
+                    decision.reason,
+                    extra=fields(index=self._run.id),
+                )
 
     async def _persistently(self, step: Callable[[], Awaitable[_T]]) -> _T:
         """Repeats a step that has lost its connection. A server that was never reached is left to the next run."""

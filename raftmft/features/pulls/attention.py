@@ -21,8 +21,14 @@ def job_checks(state: ReplicatedState, clock: Callable[[], int] = now_ms) -> Ite
     """Returns the checks that summarize the health of all jobs. `clock` returns Unix milliseconds."""
     machine = state.machine
     checks = ItemChecks[JobSummary](
-        "pull jobs", "job", state, (c.PullJobSet, c.PullJobRemove, c.PullAcknowledge), machine.pulls.names,
-        lambda: partial(summary_of, machine, now_ms=clock()), lambda summary: summary.needs_attention)
+        "pull jobs",
+        "job",
+        state,
+        (c.PullJobSet, c.PullJobRemove, c.PullAcknowledge),
+        machine.pulls.names,
+        lambda: partial(summary_of, machine, now_ms=clock()),
+        lambda summary: summary.needs_attention,
+    )
     state.subscribe(checks.request_walk, _RUNS)
     return checks
 
@@ -31,31 +37,60 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
     """Yields at most one entry of each kind."""
     if counts := {name: one.lost_files for name, one in jobs.items() if one.lost_files}:
         count = sum(counts.values())
-        yield Entry("lost-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} left the "
-                    "partner's server without being stored. Contact the partner, and then run raftmft job acknowledge.",
-                    command_for("job files", next(iter(counts))) + " --state lost", only(counts), FILES_MISSING)
+        yield Entry(
+            "lost-job-files",
+            count,
+            f"{counted(count, 'remote file')} of {named('job', counts)} left the "
+            "partner's server without being stored. Contact the partner, and then run raftmft job acknowledge.",
+            command_for("job files", next(iter(counts))) + " --state lost",
+            only(counts),
+            FILES_MISSING,
+        )
     if counts := {name: one.rescued_files for name, one in jobs.items() if one.rescued_files}:
         count = sum(counts.values())
-        yield Entry("rescued-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} could not "
-                    "be delivered, and the cluster may have the only copy. Fix the cause, and then run raftmft job "
-                    "run.", "raftmft inspection list", only(counts), FILES_MISSING)
+        yield Entry(
+            "rescued-job-files",
+            count,
+            f"{counted(count, 'remote file')} of {named('job', counts)} could not "
+            "be delivered, and the cluster may have the only copy. Fix the cause, and then run raftmft job "
+            "run.",
+            "raftmft inspection list",
+            only(counts),
+            FILES_MISSING,
+        )
     if errors := {name: one.problem for name, one in jobs.items() if one.problem}:
         yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
     if errors := {name: one.error for name, one in jobs.items() if one.error}:
         yield _about_jobs("failing-jobs", errors, "failed in its last run", "failed in their last runs")
     if counts := {name: one.failed_files for name, one in jobs.items() if one.failed_files}:
         count = sum(counts.values())
-        yield Entry("failed-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} could not "
-                    "be taken, deleted or moved.", command_for("job show", next(iter(counts))), only(counts),
-                    FILES_MISSING)
+        yield Entry(
+            "failed-job-files",
+            count,
+            f"{counted(count, 'remote file')} of {named('job', counts)} could not be taken, deleted or moved.",
+            command_for("job show", next(iter(counts))),
+            only(counts),
+            FILES_MISSING,
+        )
     if names := {name: one for name, one in jobs.items() if one.empties_subdirectories}:
-        yield Entry("job-subdirectories", len(names), f"The {named('job', names)} may be emptying remote directories "
-                    "that should be left out with --exclude.", command_for("job show", next(iter(names))), only(names))
+        yield Entry(
+            "job-subdirectories",
+            len(names),
+            f"The {named('job', names)} may be emptying remote directories that should be left out with --exclude.",
+            command_for("job show", next(iter(names))),
+            only(names),
+        )
 
 
 def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str) -> Entry:
     subject = f"The {named('job', errors)}"
     if name := only(errors):
-        return Entry(kind, 1, f"{subject} {singular}: {clipped_error(errors[name])}", command_for("job show", name),
-                     name, FILES_MISSING)
+        return Entry(
+            kind,
+            1,
+            f"{subject} {singular}: {clipped_error(errors[name])}",
+            command_for("job show", name),
+            name,
+            FILES_MISSING,
+        )
     return Entry(kind, len(errors), f"{subject} {plural}.", "raftmft job list", rank=FILES_MISSING)

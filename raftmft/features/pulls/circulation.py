@@ -56,8 +56,10 @@ FEW_JOBS, FEW_CHANGES = 100, 20
 MAX_STEPS, MAX_STEPS_PER_CHANGE, STEPS_PER_JOB = 30_000, 20, 15
 """Limits how often a sample is compared with a rule or job."""
 MAX_SAMPLES, MAX_RELATED_JOBS, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 500, 3, 5
-INCOMPLETE = ("there are too many related jobs and rules to check all of them for endless loops; make sure that no "
-              "rule pushes files into a directory from which a job takes them")
+INCOMPLETE = (
+    "there are too many related jobs and rules to check all of them for endless loops; make sure that no "
+    "rule pushes files into a directory from which a job takes them"
+)
 _KINDS = {RuleSet: "rule", ConnectionSet: "connection", PullJobSet: "job", PullJobRemove: "job"}
 _HOME = "home"
 Trail = tuple[tuple[str, str], ...]
@@ -98,9 +100,11 @@ class _Search:
                 reported.update(trail)
                 way = " -> ".join(f"{kind} {one}" for kind, one in dict.fromkeys(trail) if kind in ("job", "rule"))
                 condition = f" if the login directory is {dict(trail)[_HOME]}" if _HOME in dict(trail) else ""
-                yield (f"files can circulate in an endless loop{condition}, because a push returns them to where they "
-                       f"are taken: {way} -> job {trail[0][1]}; push to another directory, or separate the files with "
-                       "--names or --exclude")
+                yield (
+                    f"files can circulate in an endless loop{condition}, because a push returns them to where they "
+                    f"are taken: {way} -> job {trail[0][1]}; push to another directory, or separate the files with "
+                    "--names or --exclude"
+                )
         if self._is_cut:
             yield INCOMPLETE
 
@@ -133,13 +137,22 @@ class _Search:
             yield from (job.name for job in pulls.using(step.name))
         elif isinstance(step, RuleSet) and step.spec:
             spec = json.loads(step.spec)
-            servers = [self._server(options) for name, options in _actions(spec) + _actions(failure_spec(spec))
-                       if name == "push"]
+            servers = [
+                self._server(options)
+                for name, options in _actions(spec) + _actions(failure_spec(spec))
+                if name == "push"
+            ]
             trees = [*(f"/:{folder}/" for folder in spec["folders"]), spec.get("path", "") + "/"]
-            yield from (name for name, in pulls.rows(
-                "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) OR "
-                "EXISTS (SELECT 1 FROM json_each(?) WHERE value != '/' AND instr(location || '/', value) = 1) LIMIT ?",
-                json.dumps(spec["users"]), json.dumps(trees), MAX_RELATED_JOBS))
+            yield from (
+                name
+                for (name,) in pulls.rows(
+                    "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) OR "
+                    "EXISTS (SELECT 1 FROM json_each(?) WHERE value != '/' AND instr(location || '/', value) = 1) LIMIT ?",
+                    json.dumps(spec["users"]),
+                    json.dumps(trees),
+                    MAX_RELATED_JOBS,
+                )
+            )
         for server in filter(None, servers):
             yield from (job.name for one in same_servers(self._view, server) for job in pulls.using(one))
 
@@ -188,7 +201,7 @@ class _Search:
             return
         if passed.count(job) == 2 or len(passed) == 2 * MAX_JOBS_IN_CIRCLE:
             if passed.count(job) == 2:
-                yield trail[trail.index(("job", job)):]
+                yield trail[trail.index(("job", job)) :]
             return
         self._steps_left -= STEPS_PER_JOB
         profile = Profile(view_of(user, account, self._accounts), {}, {group: {} for group in account["groups"]})
@@ -196,8 +209,13 @@ class _Search:
             facts = self._registry.facts(user=user, path=path_text(selection.local_path(path))) | {"protocol": PULL}
             pushes = list(self._pushes(facts, None, (), settings))
         for options, target, rules in pushes:
-            way = (*trail, ("job", job), ("connection", settings.connection), *rules,
-                   ("connection", options["connection"]))
+            way = (
+                *trail,
+                ("job", job),
+                ("connection", settings.connection),
+                *rules,
+                ("connection", options["connection"]),
+            )
             if (server := self._server(options)) is not None:
                 ends = sorted({b"", server.user.encode(), *whole_path(server, target).split(b"/")[:-1]})
                 for other in self._limited(one for end in ends for one in self._jobs_at[account_of(server), end]):
@@ -205,8 +223,9 @@ class _Search:
                     for names, home in _below(whole_path(own or server, source), whole_path(server, target), server):
                         yield from self._take(other, joined(source, *names), (*way, *home))
 
-    def _pushes(self, facts: Facts, before: Facts | None, chain: Trail,
-                job: JobSettings) -> Iterator[tuple[Options, bytes, Trail]]:
+    def _pushes(
+        self, facts: Facts, before: Facts | None, chain: Trail, job: JobSettings
+    ) -> Iterator[tuple[Options, bytes, Trail]]:
         """Yields the options, the remote path and the chain of rules of each push of a new or renamed file."""
         rules = self._matching(UPLOAD, facts, job)
         if before is not None:
@@ -225,8 +244,11 @@ class _Search:
                     if verb == "push":
                         yield options, remote_path(options["to"], values), way
                     elif verb in ("copy", "move", "rename", "unzip") or inputs.has_result(verb, options):
-                        to = (f"{directory_of(options, values)}/*" if verb == "unzip"
-                              else target_of(options["to"], values))
+                        to = (
+                            f"{directory_of(options, values)}/*"
+                            if verb == "unzip"
+                            else target_of(options["to"], values)
+                        )
                         is_moved, (_, tree, path) = verb in ("move", "rename"), to.split("/", 2)
                         written = file | self._registry.facts(user=file["user"], path=f"/{path}", file=to)
                         files[source if is_moved else step + 1] = written
@@ -238,13 +260,20 @@ class _Search:
 
     def _matching(self, trigger: str, facts: Facts, job: JobSettings) -> list[Rule]:
         """Returns the rules for an event, and notes the hints of those that only want another name or directory."""
+
         def candidates(facts: Facts, ignored: Sequence[str], **options: bool) -> list[Rule]:
             keys = dict.fromkeys(("", facts["user"], facts["folder"], *self._profiles.groups_of(facts["user"])))
             rules = [rule for key in keys for rule in self._new_rules[key] if trigger in triggers_of(rule.spec)]
-            rules += [rule for rule in self._registry.candidates(trigger, facts, **options)
-                      if ("rule", rule.name) not in self._changes]
-            return [rule for rule in self._limited(rules)
-                    if not self._registry.unmet(without(rule, *SIZES, "networks", *ignored), facts)]
+            rules += [
+                rule
+                for rule in self._registry.candidates(trigger, facts, **options)
+                if ("rule", rule.name) not in self._changes
+            ]
+            return [
+                rule
+                for rule in self._limited(rules)
+                if not self._registry.unmet(without(rule, *SIZES, "networks", *ignored), facts)
+            ]
 
         directory = facts["file"].rpartition("/")[0]
         if (key := (trigger, facts["user"], directory)) not in self._nearby:
@@ -264,8 +293,11 @@ def _actions(spec: specs.Spec) -> list[inputs.Step]:
 
 def _placeholders(facts: Facts, rule: str) -> Facts:
     name = facts["name"]
-    return dict.fromkeys(PLACEHOLDERS, "2") | facts | {"rule": rule, "stem": name.rpartition(".")[0] or name,
-                                                       "sent_name": name, "time": SAMPLE_TIME}
+    return (
+        dict.fromkeys(PLACEHOLDERS, "2")
+        | facts
+        | {"rule": rule, "stem": name.rpartition(".")[0] or name, "sent_name": name, "time": SAMPLE_TIME}
+    )
 
 
 def _below(directory: bytes, path: bytes, server: Endpoint) -> Iterator[tuple[tuple[bytes, ...], Trail]]:
@@ -273,7 +305,7 @@ def _below(directory: bytes, path: bytes, server: Endpoint) -> Iterator[tuple[tu
     directory, which is assumed to be any that gives them a name in common, the root, or one named like the user.
     """
     absolute = [one.rstrip(b"/").split(b"/") for one in (directory, path) if one.startswith(b"/")]
-    homes = [b"/".join(absolute[0][:end + 1]) or b"/" for end in range(len(absolute[0]))] if len(absolute) == 1 else []
+    homes = [b"/".join(absolute[0][: end + 1]) or b"/" for end in range(len(absolute[0]))] if len(absolute) == 1 else []
     for home in homes or [b""]:
         whole = checks.joined(home, directory)
         is_plausible = whole != home or text_of(home.rpartition(b"/")[2]) in ("", server.user)

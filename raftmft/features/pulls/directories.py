@@ -58,14 +58,16 @@ class JobIndex:
         """Indexes the jobs and connections that have changed, and returns their latest versions."""
         store = self._machine.pulls
         async with self._lock:
-            [versions] = store.rows("SELECT (SELECT coalesce(max(version), 0) FROM pull_jobs), "
-                                    "(SELECT coalesce(max(version), 0) FROM connections)")
+            [versions] = store.rows(
+                "SELECT (SELECT coalesce(max(version), 0) FROM pull_jobs), "
+                "(SELECT coalesce(max(version), 0) FROM connections)"
+            )
             if versions != self._versions:
                 async for _, name in sliced(store.changed_since(self._versions[0])):
                     self._put(store.job(name))
                 if self._versions[1]:
                     edited = store.rows("SELECT name FROM connections WHERE version > ?", self._versions[1])
-                    async for name, in sliced(edited):
+                    async for (name,) in sliced(edited):
                         async for job in sliced(store.using(name)):
                             self._put(job)
                 self._versions = versions
@@ -81,8 +83,11 @@ class JobIndex:
         entries, stem = self._sorted[account], directory.rstrip(b"/")
         ranges = [(one, one + b"\0") for one in (directory, *ancestors(directory))]
         ranges.append((stem + b"/", stem + b"0") if directory else (b"", b"\xff\xff"))  # "0" follows "/"
-        return {job for low, high in ranges
-                for _, job in entries[bisect_left(entries, (low, 0)) : bisect_left(entries, (high, 0))]}
+        return {
+            job
+            for low, high in ranges
+            for _, job in entries[bisect_left(entries, (low, 0)) : bisect_left(entries, (high, 0))]
+        }
 
     def drop(self, job: int) -> None:
         """Forgets a job."""
@@ -127,17 +132,24 @@ class Directories:
             return Selection(settings, self._machine.namespace.fresh.names)
         own = await self._located(self._job, self._server)
         if settings.after == MOVE and own.source.startswith(b"/") != own.archives[0].startswith(b"/"):
-            raise RemoteError(Step.DIRECTORY, "the server does not report its login directory, so moved files could be "
-                                              "taken again; begin both --from and --move-to with a slash, or neither")
+            raise RemoteError(
+                Step.DIRECTORY,
+                "the server does not report its login directory, so moved files could be "
+                "taken again; begin both --from and --move-to with a slash, or neither",
+            )
         return own.selection
 
     async def check_archive(self) -> None:
         """Raises RemoteError if the job would move files to where they are."""
         settings, server = self._job.settings, self._server
         if settings.after == MOVE and (
-                await self._real(server, settings.source_path) == await self._real(server, settings.move_path)):
-            raise RemoteError(Step.DIRECTORY, "--from and --move-to are the same directory on the server, so moved "
-                                              "files would be taken again; give another --move-to")
+            await self._real(server, settings.source_path) == await self._real(server, settings.move_path)
+        ):
+            raise RemoteError(
+                Step.DIRECTORY,
+                "--from and --move-to are the same directory on the server, so moved "
+                "files would be taken again; give another --move-to",
+            )
 
     async def find_neighbors(self) -> None:
         """Updates `neighbors`. This is cheap unless a job or a connection has changed."""
@@ -163,9 +175,13 @@ class Directories:
     def sharing(self, file: RemoteFile) -> list[tuple[Neighbor, RemoteFile]]:
         """Returns the other jobs that select a listed file, each with the file as that job lists it."""
         real = rebased(file.path, self._job.settings.source_path, self._source) or b""
-        return [(one, file._replace(path=path)) for one in self.neighbors
-                if (path := rebased(real, one.source, one.job.settings.source_path)) and one.selection.selects(path)
-                and self._machine.pulls.rows("SELECT 1 FROM pull_jobs WHERE id = ?", one.job.id)]
+        return [
+            (one, file._replace(path=path))
+            for one in self.neighbors
+            if (path := rebased(real, one.source, one.job.settings.source_path))
+            and one.selection.selects(path)
+            and self._machine.pulls.rows("SELECT 1 FROM pull_jobs WHERE id = ?", one.job.id)
+        ]
 
     def own_path(self, real: bytes) -> bytes | None:
         """Returns a neighbor's real path as the job spells it, or None if it is outside the job's directory."""
@@ -193,8 +209,9 @@ class Directories:
     async def _located(self, job: Job, server: Endpoint) -> Neighbor:
         settings = job.settings
         source = await self._real(server, settings.source_path)
-        archives = [await self._real(one, path) for _, one in self._connections(job, server)
-                    for path in settings.archive_paths]
+        archives = [
+            await self._real(one, path) for _, one in self._connections(job, server) for path in settings.archive_paths
+        ]
         spelled = [path for one in archives if (path := rebased(one.lower(), source.lower(), settings.source_path))]
         return Neighbor(job, Selection(settings, self._machine.namespace.fresh.names, spelled), source, archives)
 

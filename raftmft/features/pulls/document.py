@@ -65,11 +65,18 @@ def plan_all(plan: Plan) -> None:
 def _of_changed_accounts(plan: Plan) -> list[str]:
     """Returns the jobs of the users whom the plan changes, also through a group."""
     changes = [step for step in plan.steps if isinstance(step, Change) and step.kind in (USER, GROUP)]
-    users = [user for step in changes
-             for user in ([step.name] if step.kind == USER else plan.stored.catalog.members(step.name))]
-    return [name for name, in plan.stored.view.pulls.rows(
-        "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value)",
-        json.dumps(users))]
+    users = [
+        user
+        for step in changes
+        for user in ([step.name] if step.kind == USER else plan.stored.catalog.members(step.name))
+    ]
+    return [
+        name
+        for (name,) in plan.stored.view.pulls.rows(
+            "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value)",
+            json.dumps(users),
+        )
+    ]
 
 
 def _new_name(name: str) -> str:
@@ -84,23 +91,27 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     settings = changed(present.settings if present else None, given, plan.stored.level, is_complete=True)
     _check_connection(plan, settings)
-    check_no_rename_undone(plan, present and (present.settings.user, present.settings.target),
-                           (settings.user, settings.target))
+    check_no_rename_undone(
+        plan, present and (present.settings.user, present.settings.target), (settings.user, settings.target)
+    )
     target = target_of(settings, afterwards)
     if target is None and (present is None or present.settings.user != settings.user):
         raise ValueError(f"the user {clipped(settings.user, 64)} would not exist; list it under users")
     if target and target.problem and settings.enabled and is_retargeted(present, settings):
         raise ValueError(target.problem)
 
-    words = differences(fields_in(present.settings) if present else PullJob.defaults(), fields_in(settings),
-                        is_new=present is None)
+    words = differences(
+        fields_in(present.settings) if present else PullJob.defaults(), fields_in(settings), is_new=present is None
+    )
     has_other_account = present is not None and target is not None and _has_other_account(plan, present, settings)
     binds_user = has_other_account and settings.user in map(composed, plan.section("users"))
     if binds_user:
         words.append(f"it passes to the new account {settings.user}")
     elif target is None or has_other_account:
-        plan.warn(f"{KIND} {name} cannot run, because its user {settings.user} was removed; list that user under "
-                  "users, or choose another")
+        plan.warn(
+            f"{KIND} {name} cannot run, because its user {settings.user} was removed; list that user under "
+            "users, or choose another"
+        )
     elif target.problem:
         plan.warn(f"{KIND} {name} cannot run: {target.problem}")
     keeps_target = present is not None and not has_other_target(present.settings, settings)
@@ -114,8 +125,10 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     if words:
         # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
         location = target.location if target and not keeps_target else ""
-        plan.add(Phase.DEPENDENTS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
-                                        plan.actor, location))
+        plan.add(
+            Phase.DEPENDENTS,
+            PullJobSet(name, present.version if present else 0, settings.encode(), binds_user, plan.actor, location),
+        )
         plan.describe("change" if present else "add", KIND, name, words)
         for line in impact.of_change(present, settings, plan.stored.level):
             plan.warn(f"{KIND} {name}: {line}")
@@ -125,13 +138,16 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
 def _has_other_account(plan: Plan, job: Job, settings: JobSettings) -> bool:
     """Returns whether the job keeps its user's name, although the account that had the name was removed."""
     return settings.user == job.settings.user and not plan.stored.view.rows(
-        "SELECT 1 FROM users WHERE uid = ? AND name = ?", job.uid, settings.user)
+        "SELECT 1 FROM users WHERE uid = ? AND name = ?", job.uid, settings.user
+    )
 
 
 def _check_connection(plan: Plan, settings: JobSettings) -> None:
     if not plan.exists("connection", settings.connection):
-        raise ValueError(f"the connection {clipped(settings.connection, 64)} would not exist; list it under "
-                         "connections, or remove the job")
+        raise ValueError(
+            f"the connection {clipped(settings.connection, 64)} would not exist; list it under "
+            "connections, or remove the job"
+        )
 
 
 def _accounts_afterwards(plan: Plan) -> Lookup:

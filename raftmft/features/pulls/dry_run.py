@@ -46,17 +46,26 @@ async def dry_run(machine: Machine, job: Job, listing: Listing, directories: Dir
     survey = await planner.survey(listing)
     decisions = [_foreseen(machine, job, planner, planner.decide(listing, key)) async for key in sliced(listing.files)]
     decisions.sort(key=lambda decision: (_RANKS[decision.action], oldest_first(decision)))
-    problems = [*((text_of(record.path), f"it is lost: {reason}") for reason, records in survey.lost.items()
-                  for record in records), *listing.problems]
+    problems = [
+        *(
+            (text_of(record.path), f"it is lost: {reason}")
+            for reason, records in survey.lost.items()
+            for record in records
+        ),
+        *listing.problems,
+    ]
     files = [_planned(planner, decision) for decision in decisions[:limit]]
     files += [PlannedFile(path, None, None, Action.PROBLEM.value, reason) for path, reason in problems[:limit]]
-    files += [PlannedFile(text_of(path), None, None, Action.IGNORE.value, reason)
-              for path, reason in listing.ignored[:limit]]
+    files += [
+        PlannedFile(text_of(path), None, None, Action.IGNORE.value, reason) for path, reason in listing.ignored[:limit]
+    ]
     files.sort(key=lambda file: _RANKS[Action(file.action)])
     counts = Counter(decision.action for decision in decisions)
     counts.update({Action.PROBLEM: len(problems), Action.IGNORE: len(listing.ignored)})
-    warnings = {*subdirectories.of_names(job.settings),
-                *await subdirectories.of_listing(job.name, job.settings, listing, directories)}
+    warnings = {
+        *subdirectories.of_names(job.settings),
+        *await subdirectories.of_listing(job.name, job.settings, listing, directories),
+    }
     return DryRun(files[:limit], {action.value: counts[action] for action in Action}, sorted(warnings))
 
 

@@ -34,12 +34,21 @@ class PullsFeature(Feature):
     sections = {"jobs": Section(PullJob, "pull jobs, by name", document.export_jobs, needs_admin=True, level=PULL_JOBS)}
     exported_tables = ("pull_jobs",)
     omissions = (
-        Omission("pull_files", "the records of the files that pull jobs have taken",
-                 "SELECT name FROM pull_jobs WHERE records", "another cluster takes all files that are still on the "
-                 "partners' servers, so do not enable a job in both", PULL_JOBS),
-        Omission("pull_runs", "the runs of pull jobs",
-                 "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)", "see raftmft job runs",
-                 PULL_JOBS))
+        Omission(
+            "pull_files",
+            "the records of the files that pull jobs have taken",
+            "SELECT name FROM pull_jobs WHERE records",
+            "another cluster takes all files that are still on the partners' servers, so do not enable a job in both",
+            PULL_JOBS,
+        ),
+        Omission(
+            "pull_runs",
+            "the runs of pull jobs",
+            "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)",
+            "see raftmft job runs",
+            PULL_JOBS,
+        ),
+    )
     panel = "pull-jobs"
     forms = {"job": PullJob}
     labeled = Labeled("pull_job", JOB_GAUGES, JOB_COUNTERS)  # Prometheus sets the label "job" itself
@@ -57,8 +66,10 @@ class PullsFeature(Feature):
         return self._service.tasks()
 
     def operations(self) -> list[Operation]:
-        return [*PullJobsApi(self._machine, self._node.epoch, self._service, self.checks.problems).operations(),
-                *PullRunsApi(self._machine, self._node.epoch, self._service).operations()]
+        return [
+            *PullJobsApi(self._machine, self._node.epoch, self._service, self.checks.problems).operations(),
+            *PullRunsApi(self._machine, self._node.epoch, self._service).operations(),
+        ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         return attention.entries(self.checks.problems())

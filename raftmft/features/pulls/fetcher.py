@@ -59,16 +59,23 @@ class Fetcher:
     `answers`, see `children.Child`. Without a `spool_directory`, no file can be rescued.
     """
 
-    def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress,
-                 idle: IdleProcesses | None = None,
-                 answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None, spool_directory: str = "") -> None:
+    def __init__(
+        self,
+        endpoint: Callable[[], Awaitable[Endpoint]],
+        slots: trio.Semaphore,
+        progress: Progress,
+        idle: IdleProcesses | None = None,
+        answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None,
+        spool_directory: str = "",
+    ) -> None:
         self._answers, self._spool_directory = answers or {}, spool_directory
         self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
         self._process: FetchProcess | None = None
         self._address = ""
 
-    async def entries(self, directory: bytes, limit: int,
-                      on_truncated: Callable[[str], None] = lambda reason: None) -> list[Entry]:
+    async def entries(
+        self, directory: bytes, limit: int, on_truncated: Callable[[str], None] = lambda reason: None
+    ) -> list[Entry]:
         """Returns the entries of a directory. Some may be missing if there are more than `limit`, or if the server has
         truncated the listing, which `on_truncated` then learns.
         """
@@ -86,8 +93,14 @@ class Fetcher:
             self._process.is_reusable = False
         return entries
 
-    async def fetch(self, file: RemoteFile, offer: Offer, open_session: OpenSession, known: Sequence[str] = (),
-                    times: Times = Times.REAL) -> Fetched:
+    async def fetch(
+        self,
+        file: RemoteFile,
+        offer: Offer,
+        open_session: OpenSession,
+        known: Sequence[str] = (),
+        times: Times = Times.REAL,
+    ) -> Fetched:
         """Stores a file, unless it has one of the `known` digests."""
         process = await self._connected()
         if process.for_worker is not None:
@@ -175,8 +188,9 @@ class Fetcher:
         process.is_reusable &= call[0] in ("connect", "real_path", "entries", "close")
         child, reached = process.child, 0
         step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
-        error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "
-                                  "connection test")
+        error = RemoteError(
+            step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft connection test"
+        )
         try:
             with trio.move_on_after(MAX_STALL_S) as limit:
                 await child.send(*call)

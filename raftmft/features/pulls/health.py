@@ -69,8 +69,12 @@ class JobHealth:
     @cached_property
     def failed_files(self) -> int:
         """The number of files that failed in the last run that examined all files."""
-        rows = self._pulls.rows("SELECT json_extract(report, '$.failed') FROM pull_runs WHERE job = ? AND state = ? "
-                                "ORDER BY id DESC LIMIT 1", self.job.id, DONE)
+        rows = self._pulls.rows(
+            "SELECT json_extract(report, '$.failed') FROM pull_runs WHERE job = ? AND state = ? "
+            "ORDER BY id DESC LIMIT 1",
+            self.job.id,
+            DONE,
+        )
         return (rows[0][0] or 0) if rows else 0
 
     @cached_property
@@ -78,9 +82,14 @@ class JobHealth:
         """The warnings of the last run that examined all files, unless the job was changed since."""
         if not self.job.settings.recursive:
             return []
-        rows = self._pulls.rows("SELECT json_extract(report, '$.warnings') FROM pull_runs WHERE job = ? AND state = ? "
-                                "AND id > ? ORDER BY id DESC LIMIT 1", self.job.id, DONE, self.job.version)
-        return [line for text, in rows for line in json.loads(text or "[]")]
+        rows = self._pulls.rows(
+            "SELECT json_extract(report, '$.warnings') FROM pull_runs WHERE job = ? AND state = ? "
+            "AND id > ? ORDER BY id DESC LIMIT 1",
+            self.job.id,
+            DONE,
+            self.job.version,
+        )
+        return [line for (text,) in rows for line in json.loads(text or "[]")]
 
     @cached_property
     def lost_files(self) -> int:
@@ -143,8 +152,14 @@ class JobSummary(NamedTuple):
     @property
     def needs_attention(self) -> bool:
         """Whether the status reports the job."""
-        return bool(self.problem or self.error or self.failed_files or self.lost_files or self.rescued_files
-                    or self.empties_subdirectories)
+        return bool(
+            self.problem
+            or self.error
+            or self.failed_files
+            or self.lost_files
+            or self.rescued_files
+            or self.empties_subdirectories
+        )
 
 
 def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
@@ -153,8 +168,18 @@ def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
         return None
     health = JobHealth(machine, job, now_ms)
     problem = health.problems[0] if health.state == BROKEN else ""
-    return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
-                      health.failed_files if job.settings.enabled else 0, job.settings.enabled,
-                      health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
-                      job.taken_bytes, health.lost_files, health.rescued_files,
-                      job.settings.enabled and job.settings.after != KEEP and bool(health.warnings))
+    return JobSummary(
+        problem,
+        job.error if not problem and health.keeps_failing else "",
+        health.failed_files if job.settings.enabled else 0,
+        job.settings.enabled,
+        health.running is not None,
+        job.succeeded_ms,
+        job.taken_ms,
+        job.failures,
+        job.taken_files,
+        job.taken_bytes,
+        health.lost_files,
+        health.rescued_files,
+        job.settings.enabled and job.settings.after != KEEP and bool(health.warnings),
+    )

@@ -60,8 +60,9 @@ class IdleProcesses:
 
     async def take(self, endpoint: Endpoint) -> FetchProcess | None:
         """Returns a responsive process that has served this connection. The server's addresses may have changed."""
-        process = next((one for one in self._idle if replace(one.endpoint, addresses=endpoint.addresses) == endpoint),
-                       None)
+        process = next(
+            (one for one in self._idle if replace(one.endpoint, addresses=endpoint.addresses) == endpoint), None
+        )
         if process is None:
             return None
         self._idle.remove(process)

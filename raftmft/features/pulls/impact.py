@@ -23,14 +23,19 @@ def job_removal(pulls: PullStore, job: Job) -> Impact:
         impact.lines.append(f"Cancels run {run.id}, which is in progress.")
     impact.lose("partials", Amount(len(pulls.partials(job))))
     if lost := pulls.lost_files(job.id):
-        impact.warnings.append(f"The job has {counted(lost, 'lost file')} that nobody has acknowledged; see raftmft "
-                               f"job files {job.name} --state lost.")
+        impact.warnings.append(
+            f"The job has {counted(lost, 'lost file')} that nobody has acknowledged; see raftmft "
+            f"job files {job.name} --state lost."
+        )
     if job.records:
         impact.count("file_records", Amount(job.records))
-        impact.lines.append(f"Forgets its records of {counted(job.records, 'remote file')}. The files that it has "
-                            "stored here are kept.")
-        impact.warnings.append("A new job takes those files again if they are still on the server. To keep the "
-                               "records, disable the job instead.")
+        impact.lines.append(
+            f"Forgets its records of {counted(job.records, 'remote file')}. The files that it has stored here are kept."
+        )
+        impact.warnings.append(
+            "A new job takes those files again if they are still on the server. To keep the "
+            "records, disable the job instead."
+        )
     return impact
 
 
@@ -40,23 +45,33 @@ def of_change(before: Job | None, settings: JobSettings, level: int) -> Iterator
         return
     old, also = before.settings, "" if settings.after == KEEP else f", and {settings.after}s them"
     if again := [text_of(one) or "." for one in old.archive_paths if _enters(settings, one) and not _enters(old, one)]:
-        yield (f"the next run takes the files that were moved to {some_of(again)} again{also}; check with raftmft job "
-               "run --dry-run")
+        yield (
+            f"the next run takes the files that were moved to {some_of(again)} again{also}; check with raftmft job "
+            "run --dry-run"
+        )
     elif settings.recursive and old.move_to in settings.former_archives:
-        yield (f"the job still leaves out its former archive {old.move_to}; to change that, use raftmft job set "
-               "--former-archive")
+        yield (
+            f"the job still leaves out its former archive {old.move_to}; to change that, use raftmft job set "
+            "--former-archive"
+        )
     if lifted := [one for one in old.exclude if one not in settings.exclude]:
-        yield (f"the job no longer excludes {some_of(lifted)}, so it takes those files{also}; to keep an exclusion, "
-               "give it again")
+        yield (
+            f"the job no longer excludes {some_of(lifted)}, so it takes those files{also}; to keep an exclusion, "
+            "give it again"
+        )
     if not before.records:
         return
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
         if level >= RELEASE_0_4 and settings.if_unchanged == SKIP and not old.archive_paths:
-            yield ("unless this is the same directory, the next run reads its files, and does not store those whose "
-                   "name and content are unchanged; check with raftmft job run --dry-run")
+            yield (
+                "unless this is the same directory, the next run reads its files, and does not store those whose "
+                "name and content are unchanged; check with raftmft job run --dry-run"
+            )
         else:
-            yield ("unless the job recognizes the directory as the same one, the files that it finds there are taken "
-                   "again; check with raftmft job run --dry-run")
+            yield (
+                "unless the job recognizes the directory as the same one, the files that it finds there are taken "
+                "again; check with raftmft job run --dry-run"
+            )
     if old.after == KEEP != settings.after:
         yield f"the next run also {settings.after}s the files that the job has taken earlier and left on the server"
 
@@ -84,8 +99,10 @@ def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iter
         elif new.problem and not old.problem:
             yield f"Job {job.name} stops, because {user} can no longer write to {old.location}."
         elif new.location not in (old.location, job.location):
-            yield (f"Job {job.name} stops, because its target {job.settings.target} would lead to {new.location} "
-                   f"instead of {job.location}.")
+            yield (
+                f"Job {job.name} stops, because its target {job.settings.target} would lead to {new.location} "
+                f"instead of {job.location}."
+            )
 
 
 def add_resumed_jobs(impact: Impact, jobs: list[Job]) -> None:
@@ -95,12 +112,14 @@ def add_resumed_jobs(impact: Impact, jobs: list[Job]) -> None:
         return
     impact.warnings.append(
         f"Starts {counted(len(scheduled), 'pull job')} ({some_of(job.name for job in scheduled)}). Files that were "
-        "taken after the backup are fetched again if they are still on the partner's server, and trigger rules again.")
+        "taken after the backup are fetched again if they are still on the partner's server, and trigger rules again."
+    )
     if removing := [job.name for job in scheduled if job.settings.after != KEEP]:
         impact.warnings.append(
             f"Deletes or moves files on partners' servers ({some_of(removing)}), so that no other cluster gets them. "
             "Ask those partners to resend the files that were taken after the backup. To prevent the deletions, first "
-            "run raftmft job disable.")
+            "run raftmft job disable."
+        )
 
 
 def stopped_by(view: StateView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:

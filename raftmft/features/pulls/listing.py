@@ -89,8 +89,11 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             if entry.is_directory and (reason := selection.reason_not_to_enter(path)):
                 listing.ignored.append((path, reason))
             elif problem := _problem(entry, path, depth):
-                if (problem != SPECIAL_FILE and selection.wants(entry.name, is_directory=entry.is_directory)
-                        and not selection.leaves_out(path)):
+                if (
+                    problem != SPECIAL_FILE
+                    and selection.wants(entry.name, is_directory=entry.is_directory)
+                    and not selection.leaves_out(path)
+                ):
                     advice = "; to ignore it, use --exclude" if entry.left_out else ""
                     listing.problems.append((text_of(path), problem + advice))
                 else:
@@ -98,13 +101,20 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             elif entry.is_directory:
                 directories.append((path, depth + 1))
             else:
-                listing.add(RemoteFile(path, entry.size, entry.mtime, entry.etag, ctime_ns=entry.ctime_ns), settings,
-                            selection)
+                listing.add(
+                    RemoteFile(path, entry.size, entry.mtime, entry.etag, ctime_ns=entry.ctime_ns), settings, selection
+                )
         if count > MAX_ENTRIES or (directories and trio.current_time() - listing.began_s > MAX_LISTING_S):
             listing.is_cut = True
-            listing.problems.append((text_of(directory) or ".", (
-                f"the listing was cut off here, at {MAX_ENTRIES} entries or {MAX_LISTING_S / 60:g} minutes; remove old "
-                "files from the server, or give the job a smaller directory")))
+            listing.problems.append(
+                (
+                    text_of(directory) or ".",
+                    (
+                        f"the listing was cut off here, at {MAX_ENTRIES} entries or {MAX_LISTING_S / 60:g} minutes; remove old "
+                        "files from the server, or give the job a smaller directory"
+                    ),
+                )
+            )
     listing.problems.sort()
     listing.ended_s = trio.current_time()
     return listing
@@ -123,6 +133,7 @@ def _problem(entry: Entry, path: bytes, depth: int) -> str:
         return entry.left_out
     if len(path) > MAX_PATH_BYTES or (entry.is_directory and depth >= MAX_DEPTH):
         return f"the path has more than {MAX_PATH_BYTES} bytes or {MAX_DEPTH} directories; shorten it on the server"
-    is_plausible = (0 <= entry.size <= MAX_FILE_SIZE and abs(entry.mtime or 0) <= MAX_MTIME
-                    and len(entry.etag) <= MAX_ETAG_CHARS)
+    is_plausible = (
+        0 <= entry.size <= MAX_FILE_SIZE and abs(entry.mtime or 0) <= MAX_MTIME and len(entry.etag) <= MAX_ETAG_CHARS
+    )
     return name_problem(entry.name) or ("" if is_plausible else "the server reports an impossible size, time or etag")

@@ -25,10 +25,18 @@ JOB_COUNTERS = {
 def measure_jobs(jobs: dict[str, JobSummary]) -> Iterator[tuple[str, dict[str, float]]]:
     """Yields the name of each pull job, with the values of its metrics."""
     for name, job in jobs.items():
-        yield name, {
-            "pull_job_last_success_timestamp_seconds": job.succeeded_ms / 1000,
-            "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
-            "pull_job_enabled": job.is_enabled, "pull_job_running": job.is_running,
-            "pull_job_failing": bool(job.problem or job.error), "pull_job_failed_files": job.failed_files,
-            "pull_job_lost_files": job.lost_files,
-            "pull_job_failures": job.failures, "pull_job_files": job.taken_files, "pull_job_bytes": job.taken_bytes}
+        yield (
+            name,
+            {
+                "pull_job_last_success_timestamp_seconds": job.succeeded_ms / 1000,
+                "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
+                "pull_job_enabled": job.is_enabled,
+                "pull_job_running": job.is_running,
+                "pull_job_failing": bool(job.problem or job.error),
+                "pull_job_failed_files": job.failed_files,
+                "pull_job_lost_files": job.lost_files,
+                "pull_job_failures": job.failures,
+                "pull_job_files": job.taken_files,
+                "pull_job_bytes": job.taken_bytes,
+            },
+        )

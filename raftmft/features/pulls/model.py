@@ -52,8 +52,10 @@ def _move_directory(text: str) -> str:
 def _target_directory(text: str) -> str:
     path = spelling.tidy_path(text)
     if path.startswith("/:"):
-        raise ValueError("give the directory as the user sees it, without the colon; raftmft user show lists where "
-                         "the user's folders are")
+        raise ValueError(
+            "give the directory as the user sees it, without the colon; raftmft user show lists where "
+            "the user's folders are"
+        )
     if "{{" in path:
         raise ValueError("a directory has no placeholders; to sort files by date, add a rule with the action move")
     return path
@@ -64,8 +66,10 @@ def _marker(text: str) -> str:
         return ""
     if re.fullmatch(r"\*?\.\w+", text):
         suffix = text.removeprefix("*")
-        raise ValueError(f"write {{{{name}}}}{suffix} if a.csv has the marker a.csv{suffix}, or {{{{stem}}}}{suffix} "
-                         f"if it has a{suffix}")
+        raise ValueError(
+            f"write {{{{name}}}}{suffix} if a.csv has the marker a.csv{suffix}, or {{{{stem}}}}{suffix} "
+            f"if it has a{suffix}"
+        )
     return re.sub(r"\{\{\s*(\w+)\s*\}\}", lambda match: "{{" + match[1].lower() + "}}", text)
 
 
@@ -88,45 +92,78 @@ class PullJob(Resource):
     unknown: ClassVar[str] = "a job has no field"
 
     connection: Annotated[_Text, _text(composed), picker("connections"), REQUIRED] = Field(
-        "", description="the connection to the partner's server")
+        "", description="the connection to the partner's server"
+    )
     source: Annotated[_Text, _text(_remote_directory), Form(emptied=".")] = Field(
-        "", alias="from", description="the directory on the server; a relative path begins at the connection's "
-                                      "directory, which is the default")
+        "",
+        alias="from",
+        description="the directory on the server; a relative path begins at the connection's "
+        "directory, which is the default",
+    )
     names: Annotated[_Text, values.from_text(_names, values.STRINGS), Form(emptied="none")] = Field(
-        "*", description="the file names, like *.xml,!test*; default: any name that is not a temporary one")
+        "*", description="the file names, like *.xml,!test*; default: any name that is not a temporary one"
+    )
     exclude: Exclusions = Field(
-        [], description="the files and whole directories to leave out, like archive, .* or /eu/old")
+        [], description="the files and whole directories to leave out, like archive, .* or /eu/old"
+    )
     user: Annotated[_Text, _text(composed), picker("users"), REQUIRED] = Field(
-        "", description="the user whose uploads the files become")
+        "", description="the user whose uploads the files become"
+    )
     to: Annotated[_Text, _text(_target_directory), Form(emptied="/")] = Field(
-        "/", description="the target directory, as the user sees it; default: /")
+        "/", description="the target directory, as the user sees it; default: /"
+    )
     schedule: ScheduleText = Field("", description=f"{FORMS}; default: the job runs only on request")
     after: Annotated[Literal["keep", "delete", "move"], _text(str.lower)] = Field(
-        "keep", description="what happens to the remote file once it is stored here; default: keep")
+        "keep", description="what happens to the remote file once it is stored here; default: keep"
+    )
     move_to: Annotated[_Text, _text(_move_directory), Form(emptied="none")] = Field(
-        "", description="if after is move: the directory on the server that files are moved to")
-    former_archives: Annotated[list[str], values.from_texts(lambda texts: [*filter(None, map(_move_directory, texts))]),
-                               Form(option="--former-archive {}", emptied="none"), ADVANCED] = Field(
-        [], description="earlier values of move_to, which a recursive job does not enter; apply only adds to them")
+        "", description="if after is move: the directory on the server that files are moved to"
+    )
+    former_archives: Annotated[
+        list[str],
+        values.from_texts(lambda texts: [*filter(None, map(_move_directory, texts))]),
+        Form(option="--former-archive {}", emptied="none"),
+        ADVANCED,
+    ] = Field(
+        [], description="earlier values of move_to, which a recursive job does not enter; apply only adds to them"
+    )
     recursive: Annotated[Flag, ADVANCED] = Field(False, description="also take the files in subdirectories")
-    stable_for_s: Annotated[int, Field(ge=0), values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
-                            Form("duration", option="--stable-for {}"), ADVANCED] = Field(
-        DEFAULT_STABLE_FOR_S, description="seconds for which a file must be unchanged before it is taken; default: "
-                                          f"{DEFAULT_STABLE_FOR_S}")
+    stable_for_s: Annotated[
+        int,
+        Field(ge=0),
+        values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
+        Form("duration", option="--stable-for {}"),
+        ADVANCED,
+    ] = Field(
+        DEFAULT_STABLE_FOR_S,
+        description=f"seconds for which a file must be unchanged before it is taken; default: {DEFAULT_STABLE_FOR_S}",
+    )
     marker: Annotated[_Text, _text(_marker), Form(emptied="none"), ADVANCED] = Field(
-        "", description="take a file once this file exists beside it, like {{name}}.done or {{stem}}.ok")
-    max_wait_s: Annotated[int, Field(ge=0), values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
-                          Form("duration", option="--max-wait {}"), ADVANCED] = Field(
-        DEFAULT_MAX_WAIT_S, description="seconds after which a file that is still not ready needs attention, or 0 for "
-                                        f"no limit; default: {DEFAULT_MAX_WAIT_S}")
+        "", description="take a file once this file exists beside it, like {{name}}.done or {{stem}}.ok"
+    )
+    max_wait_s: Annotated[
+        int,
+        Field(ge=0),
+        values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
+        Form("duration", option="--max-wait {}"),
+        ADVANCED,
+    ] = Field(
+        DEFAULT_MAX_WAIT_S,
+        description="seconds after which a file that is still not ready needs attention, or 0 for "
+        f"no limit; default: {DEFAULT_MAX_WAIT_S}",
+    )
     if_exists: Annotated[Literal["rename", "replace", "skip"], _text(str.lower), ADVANCED] = Field(
-        "rename", description="what happens if the target directory has a file of that name; default: rename, which "
-                              "keeps both")
+        "rename",
+        description="what happens if the target directory has a file of that name; default: rename, which keeps both",
+    )
     if_unchanged: Annotated[Literal["skip", "take"], _text(str.lower), ADVANCED] = Field(
-        "skip", description="what happens if a taken file gets a new time or path on the server, but keeps its "
-                            "content; default: skip")
+        "skip",
+        description="what happens if a taken file gets a new time or path on the server, but keeps its "
+        "content; default: skip",
+    )
     enabled: Annotated[Flag, Form(otherwise="--disabled")] = Field(
-        True, description="whether the job runs on its schedule; default: true")
+        True, description="whether the job runs on its schedule; default: true"
+    )
 
 
 def fields_in(settings: JobSettings) -> Fields:

@@ -23,17 +23,26 @@ from raftmft.node.host.clock import now_ms
 from raftmft.outbound.remote.base import FileError
 
 
-async def list_job(fetcher: Fetcher, store: PullStore, job: Job, selection: Selection, *,
-                   is_suspected: bool = False) -> Listing:
+async def list_job(
+    fetcher: Fetcher, store: PullStore, job: Job, selection: Selection, *, is_suspected: bool = False
+) -> Listing:
     """Like `list_source`, without moving times. Directories are listed twice if the server `is_suspected` of those, or
     if a recent file differs from its record.
     """
     listing, now_s = await list_source(fetcher, job.settings, selection), now_ms() // 1000
-    recent = {file.path: (key, file) async for key, file in sliced(listing.files.items())
-              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_ZONE_SHIFT_S and not file.etag
-              and not file.ctime_ns}
-    directories = {posixpath.dirname(path) async for path, (key, _) in sliced(recent.items())
-                   if is_suspected or (store.has_live_version(job.id, path) and store.file(job.id, key) is None)}
+    recent = {
+        file.path: (key, file)
+        async for key, file in sliced(listing.files.items())
+        if file.mtime is not None
+        and abs(file.mtime - now_s) <= MAX_ZONE_SHIFT_S
+        and not file.etag
+        and not file.ctime_ns
+    }
+    directories = {
+        posixpath.dirname(path)
+        async for path, (key, _) in sliced(recent.items())
+        if is_suspected or (store.has_live_version(job.id, path) and store.file(job.id, key) is None)
+    }
     if directories:
         await trio.sleep_until(listing.ended_s + TICK_S)
     for directory in sorted(directories):

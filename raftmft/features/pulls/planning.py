@@ -29,12 +29,16 @@ EXISTS = "a file with its name exists in the target directory"
 AWAITS_INSPECTION = "it awaits its inspection"
 KEEPS_CHANGING = "it keeps changing"
 TOUCHED = "it has been taken, but has a new ctime, and is taken again if its content differs"
-BEFORE_RESTORE = ("it was taken before the cluster was restored, so it is left on the server; check the stored copy "
-                  "and remove it there, or fetch it again with raftmft job forget")
+BEFORE_RESTORE = (
+    "it was taken before the cluster was restored, so it is left on the server; check the stored copy "
+    "and remove it there, or fetch it again with raftmft job forget"
+)
 MAX_OLD_MARKER_S = 86_400
 """A file of this age whose marker is still older is reported. The server's clock may be wrong by hours."""
-OLD_MARKER = ("its marker is older than the file, so the file is not taken; ask the partner to write the marker last, "
-              "or use --stable-for instead of --marker")
+OLD_MARKER = (
+    "its marker is older than the file, so the file is not taken; ask the partner to write the marker last, "
+    "or use --stable-for instead of --marker"
+)
 
 
 class Action(StrEnum):
@@ -84,8 +88,9 @@ class Planner:
             await self.directories.check_archive()
         if listing.directories or (listing.files and self._settings.after != KEEP):
             await self.directories.find_neighbors()
-        survey = await Surveyor(self._store, self._job, self.selection, listing,
-                                is_accounting=self.is_accounting).survey(self.directories)
+        survey = await Surveyor(
+            self._store, self._job, self.selection, listing, is_accounting=self.is_accounting
+        ).survey(self.directories)
         self._predecessors, self._respelled = survey.predecessors, survey.respelled
         return survey
 
@@ -102,16 +107,21 @@ class Planner:
                 return Decision(file, Action.SKIP, earlier.detail, renews=earlier)
         decision = self._by_marker(listing, file) if self._settings.marker else self._when_stable(file)
         if decision.action == Action.TAKE and (comparable := self.comparable(key)):
-            return decision._replace(reason=f"it is taken unless it has the content that the job has already read from "
-                                            f"{text_of(comparable[0].path)}")
+            return decision._replace(
+                reason=f"it is taken unless it has the content that the job has already read from "
+                f"{text_of(comparable[0].path)}"
+            )
         return self.unless_overdue(decision)
 
     def comparable(self, key: bytes) -> list[FileRecord]:
         """Returns the records whose content makes it unnecessary to store the listed file with this key."""
         if self._settings.if_unchanged != SKIP:
             return []
-        return [record for record in self._predecessors.get(key, ())
-                if record.digest and self._store.file(self._job.id, record.key) is not None]
+        return [
+            record
+            for record in self._predecessors.get(key, ())
+            if record.digest and self._store.file(self._job.id, record.key) is not None
+        ]
 
     def unless_overdue(self, decision: Decision) -> Decision:
         """Turns the decision to wait into a problem if the file has waited for too long."""
@@ -120,8 +130,12 @@ class Planner:
         since_ms = self._store.waiting_since(self._job.id, decision.file.path)
         if since_ms is None or now_ms() - since_ms < 1000 * limit_s:
             return decision
-        return Decision(decision.file, Action.PROBLEM, f"it has waited for more than {duration_text(limit_s)}, because "
-                        f"{decision.reason}; fix that, use --exclude, or raise --max-wait")
+        return Decision(
+            decision.file,
+            Action.PROBLEM,
+            f"it has waited for more than {duration_text(limit_s)}, because "
+            f"{decision.reason}; fix that, use --exclude, or raise --max-wait",
+        )
 
     def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
@@ -142,9 +156,13 @@ class Planner:
         if record.state != TAKEN:
             return None
         return self._needed_by_others(file) or Decision(
-            file, Action.REMOVE, BEFORE_RESTORE if self.is_from_backup(record) else
-            f"it has been taken, and is {self.removal} on the server if its content is the same",
-            must_settle=bool(self._settings.stable_for_s) and self.is_touched(file, record))
+            file,
+            Action.REMOVE,
+            BEFORE_RESTORE
+            if self.is_from_backup(record)
+            else f"it has been taken, and is {self.removal} on the server if its content is the same",
+            must_settle=bool(self._settings.stable_for_s) and self.is_touched(file, record),
+        )
 
     def is_touched(self, file: RemoteFile, record: FileRecord) -> bool:
         """Returns whether the ctime of a mounted file has changed since its content was read."""
@@ -176,8 +194,12 @@ class Planner:
         if self._settings.if_exists != SKIP:
             return False
         try:
-            return self._machine.namespace.find(self._settings.user, self.selection.local_path(file.path),
-                                                follow=False).kind is not None
+            return (
+                self._machine.namespace.find(
+                    self._settings.user, self.selection.local_path(file.path), follow=False
+                ).kind
+                is not None
+            )
         except Refuse:
             return False
 
@@ -193,15 +215,19 @@ class Planner:
         if self.level < RELEASE_0_5 or not rules.has(UPLOAD):
             return False
         facts = rules.facts(user=self._settings.user, path=path_text(self.selection.local_path(file.path)))
-        return any((is_batched(rule.spec) or rule.spec.get("order") == "sender")
-                   and is_marker(rule, facts["file"], file.size != 0)
-                   and not rules.unmet(without(rule, *SIZES, "networks"), facts | {"protocol": PULL})
-                   for rule in rules.candidates(UPLOAD, facts))
+        return any(
+            (is_batched(rule.spec) or rule.spec.get("order") == "sender")
+            and is_marker(rule, facts["file"], file.size != 0)
+            and not rules.unmet(without(rule, *SIZES, "networks"), facts | {"protocol": PULL})
+            for rule in rules.candidates(UPLOAD, facts)
+        )
 
     def records_of_others(self, file: RemoteFile) -> list[tuple[Job, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""
-        others = [(one.job, self._store.file(one.job.id, listed.key(one.job.settings.connection)))
-                  for one, listed in self.directories.sharing(file)]
+        others = [
+            (one.job, self._store.file(one.job.id, listed.key(one.job.settings.connection)))
+            for one, listed in self.directories.sharing(file)
+        ]
         return [(job, record) for job, record in others if record is None or record.state != EXISTING]
 
     def is_pausing(self, record: FileRecord) -> bool:
@@ -213,15 +239,22 @@ class Planner:
         for job, record in self.records_of_others(file):
             if record is None or record.state != TAKEN:
                 is_stuck = not job.settings.enabled or (record is not None and record.state in (REFUSED, SKIPPED))
-                return Decision(file, Action.PROBLEM if is_stuck else Action.WAIT,
-                                f"it has been taken, but is not {self.removal} until the job {job.name} has it too")
+                return Decision(
+                    file,
+                    Action.PROBLEM if is_stuck else Action.WAIT,
+                    f"it has been taken, but is not {self.removal} until the job {job.name} has it too",
+                )
         return None
 
     def _when_stable(self, file: RemoteFile) -> Decision:
         if not (stable_for_s := self._settings.stable_for_s):
             return Decision(file, Action.TAKE, "it is new")
-        return Decision(file, Action.TAKE, f"it is new, and is taken if it does not change for "
-                                           f"{duration_text(stable_for_s)}", must_settle=True)
+        return Decision(
+            file,
+            Action.TAKE,
+            f"it is new, and is taken if it does not change for {duration_text(stable_for_s)}",
+            must_settle=True,
+        )
 
     def _by_marker(self, listing: Listing, file: RemoteFile) -> Decision:
         """Both times are the server's, so they can be compared however wrong its clock is."""

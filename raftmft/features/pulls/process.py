@@ -259,8 +259,10 @@ class Calls:
         if is_in_doubt and second.digest != first.digest:
             raise ChangedDuringRead(str(checks.changed(file.path)))
         if second.length != first.length:
-            raise whole_files.WrongLength(f"the server sent {first.length} bytes of {checks.shown(file.path)}, and "
-                                          f"then {second.length}; check the network and the server's log")
+            raise whole_files.WrongLength(
+                f"the server sent {first.length} bytes of {checks.shown(file.path)}, and "
+                f"then {second.length}; check the network and the server's log"
+            )
         return True
 
     def _read_again(self, file: RemoteFile) -> Reading | None:

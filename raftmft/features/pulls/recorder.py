@@ -57,13 +57,17 @@ class Recorder:
 
     async def note(self, file: RemoteFile, state: str, detail: str, max_pause_ms: int = 0) -> None:
         """Records why a file was not taken, or is still on the server."""
-        await self._epoch.value(PullNote(self._run.id, self._run.attempt, file.encode(), state,
-                                         clipped(detail, MAX_LINE_CHARS), max_pause_ms))
+        await self._epoch.value(
+            PullNote(
+                self._run.id, self._run.attempt, file.encode(), state, clipped(detail, MAX_LINE_CHARS), max_pause_ms
+            )
+        )
 
     async def note_unchanged(self, file: RemoteFile, record: FileRecord) -> None:
         """Records that a taken file still has its content under a new ctime. Requires feature level 14."""
-        await self._epoch.value(PullNote(self._run.id, self._run.attempt, file.encode(RELEASE_0_5), TAKEN,
-                                         record.detail, 0))
+        await self._epoch.value(
+            PullNote(self._run.id, self._run.attempt, file.encode(RELEASE_0_5), TAKEN, record.detail, 0)
+        )
 
     async def note_different(self, file: RemoteFile, record: FileRecord) -> None:
         """Records that the server has other content under the key of a taken file."""
@@ -79,8 +83,9 @@ class Recorder:
     async def mark(self, mark: Mark, keys: Sequence[bytes]) -> None:
         """Records a fact about any number of files. Without any, it proposes nothing."""
         for start in range(0, len(keys), MAX_KEYS):
-            await self._epoch.value(PullMark(self._run.id, self._run.attempt, mark.value,
-                                             tuple(keys[start : start + MAX_KEYS])))
+            await self._epoch.value(
+                PullMark(self._run.id, self._run.attempt, mark.value, tuple(keys[start : start + MAX_KEYS]))
+            )
 
     async def mark_shared(self, job: int, keys: Sequence[bytes]) -> None:
         """Records the removal of files that another job has taken under these keys."""
@@ -90,23 +95,37 @@ class Recorder:
     async def observe(self, state: str, files: Sequence[RemoteFile]) -> None:
         """Records files as WAITING or READY."""
         for batch in _batches(files):
-            await self._epoch.value(PullObserve(self._run.id, self._run.attempt, state,
-                                                tuple(file.encode() for file in batch)))
+            await self._epoch.value(
+                PullObserve(self._run.id, self._run.attempt, state, tuple(file.encode() for file in batch))
+            )
 
     async def recognize(self, pairs: Sequence[tuple[FileRecord, RemoteFile]]) -> None:
         """Moves records to the files that they describe."""
         for batch in _batches(pairs):
-            await self._epoch.value(PullRecognize(self._run.id, self._run.attempt, tuple(old.key for old, _ in batch),
-                                                  tuple(file.encode() for _, file in batch)))
+            await self._epoch.value(
+                PullRecognize(
+                    self._run.id,
+                    self._run.attempt,
+                    tuple(old.key for old, _ in batch),
+                    tuple(file.encode() for _, file in batch),
+                )
+            )
 
     async def reconcile(self, listing: Listing, survey: Survey) -> None:
         """Commits a survey, and deletes the partial uploads of the files that the listing lacks."""
         for reason, records in survey.lost.items():
             for batch in _batches(records):
-                await self._epoch.value(PullLose(self._run.id, self._run.attempt, tuple(one.key for one in batch),
-                                                 reason))
-                log.error("job %s has lost %s, such as %s: %s", self._job.name, counted(len(batch), "file"),
-                          clipped(text_of(batch[0].path)), reason, extra=fields(index=self._run.id))
+                await self._epoch.value(
+                    PullLose(self._run.id, self._run.attempt, tuple(one.key for one in batch), reason)
+                )
+                log.error(
+                    "job %s has lost %s, such as %s: %s",
+                    self._job.name,
+                    counted(len(batch), "file"),
+                    clipped(text_of(batch[0].path)),
+                    reason,
+                    extra=fields(index=self._run.id),
+                )
         if not listing.is_cut and not listing.unlisted:
             partials = self._store.partials(self._job)
             await self.mark(Mark.ABANDONED, [key for key in partials if key not in listing.files])

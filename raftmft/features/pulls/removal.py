@@ -25,16 +25,26 @@ TRUST_READ_S = 60.0
 """For this long after a file was read from start to end, the server is assumed to have that content."""
 RECORD_EVERY_S = 1.0
 """Removals are recorded in batches. One that is never recorded leaves a record that ages like that of a kept file."""
-READS_DIFFERENTLY = ("it has been taken, but is left on the server, which lists a wrong size and now sends other "
-                     "content; check the stored copy and remove it there, or fetch it again with "
-                     "raftmft job forget")
+READS_DIFFERENTLY = (
+    "it has been taken, but is left on the server, which lists a wrong size and now sends other "
+    "content; check the stored copy and remove it there, or fetch it again with "
+    "raftmft job forget"
+)
 
 
 class Removal:
     """The removals of one attempt. Methods raise RaftmftError, but no FileError."""
 
-    def __init__(self, store: PullStore, job: Job, run: Run, planner: Planner, fetcher: Fetcher, recorder: Recorder,
-                 progress: Progress) -> None:
+    def __init__(
+        self,
+        store: PullStore,
+        job: Job,
+        run: Run,
+        planner: Planner,
+        fetcher: Fetcher,
+        recorder: Recorder,
+        progress: Progress,
+    ) -> None:
         self._store, self._job, self._run, self._planner = store, job, run, planner
         self._fetcher, self._recorder, self._progress = fetcher, recorder, progress
         self._read_s: dict[tuple[bytes, int], float] = {}
@@ -103,8 +113,9 @@ class Removal:
         """Records the vanished files that a new listing lacks as removed, so that their successors count as new."""
         listed = {file.path async for file in sliced(listing.files.values())} if self.vanished else set()
         records = [self._store.file(self._job.id, key) for key in sorted(self.vanished)]
-        self._unrecorded += [record.key for record in records
-                             if record and record.path not in listed and listing.covers(record.path)]
+        self._unrecorded += [
+            record.key for record in records if record and record.path not in listed and listing.covers(record.path)
+        ]
         self.count += len(self._unrecorded)
         self.vanished = set()
         await self.record()
@@ -116,8 +127,9 @@ class Removal:
         async for file in sliced(listing.files.values()):
             if own.selects(file.path):
                 needed.add(own.marker_of(file.path))
-            needed.update(one.selection.marker_of(file.path) for one, _ in directories.sharing(file)
-                          if one.job.settings.marker)
+            needed.update(
+                one.selection.marker_of(file.path) for one, _ in directories.sharing(file) if one.job.settings.marker
+            )
         removed = []
         async for path, marker in sliced(sorted(listing.markers.items())):
             key = marker.key(self._job.settings.connection)
@@ -149,10 +161,14 @@ class Removal:
         if self._planner.is_from_backup(record):
             return BEFORE_RESTORE
         if record.size < file.size and self._planner.selection.moved_path(file.path) is None:
-            return (f"it has been taken, but is not deleted, because the server sent {record.size} of the {file.size} "
-                    "bytes that it lists; check the stored copy and remove it there, or use --after move")
+            return (
+                f"it has been taken, but is not deleted, because the server sent {record.size} of the {file.size} "
+                "bytes that it lists; check the stored copy and remove it there, or use --after move"
+            )
         for job, other in self._planner.records_of_others(file):
             if other is None or other.digest != record.digest:
-                return (f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
-                        f"run raftmft job forget {job.name}")
+                return (
+                    f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
+                    f"run raftmft job forget {job.name}"
+                )
         return ""

@@ -35,13 +35,15 @@ RETRY_PAUSES_S = (1.0, 5.0, 15.0)
 class Rescuer:
     """The rescued files of one attempt's job. Methods raise RaftmftError."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, contents: Contents, job: Job, run: Run,
-                 open_session: OpenSession) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, contents: Contents, job: Job, run: Run, open_session: OpenSession
+    ) -> None:
         self._pending, self._epoch, self._contents = machine.inspection.pending, epoch, contents
         self._settings, self._attempt, self._open_session = job.settings, (run.id, run.attempt), open_session
 
     async def rescue(self, file: RemoteFile, reason: str, read: Callable[[], AsyncGenerator[bytes, None]]) -> None:
         """Stores the content outside every home and folder. It tries for longer than an election takes."""
+
         async def commit(content: Manifest, digest: str, placement: int) -> None:
             await self._epoch.value(PullRescue(*self._attempt, file.encode(), content, digest, placement, reason))
 
@@ -60,10 +62,12 @@ class Rescuer:
         if (row := self._pending.get(record.number)) is None or not row.is_rescued:
             return
         path, settings = row.name.split(b"/", 2)[2], self._settings
-        metadata = RemoteFile(joined(settings.source_path, path), row.size, record.mtime, marker=record.marker,
-                              rescued_key=record.key).encode(RELEASE_0_5)
-        offer = Offer(record.key, b"/".join((*settings.target_path, path)), row.size, settings.if_exists == REPLACE,
-                      metadata)
+        metadata = RemoteFile(
+            joined(settings.source_path, path), row.size, record.mtime, marker=record.marker, rescued_key=record.key
+        ).encode(RELEASE_0_5)
+        offer = Offer(
+            record.key, b"/".join((*settings.target_path, path)), row.size, settings.if_exists == REPLACE, metadata
+        )
         ours, theirs = socket.socketpair()
         async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as stream:
             with theirs:

@@ -26,9 +26,11 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 MAX_WAIT_MS = 10_000
 LOOK_EVERY_S = 0.1
 DEFAULT_FILES, DEFAULT_PLANNED_FILES = 100, 1000
-_PLAN = {"files": [{"path": str, "size": (int, None), "modified": (str, None), "action": str, "reason": str,
-                    "target": str}],
-         "counts": {action.value: int for action in Action}, "warnings": [str]}
+_PLAN = {
+    "files": [{"path": str, "size": (int, None), "modified": (str, None), "action": str, "reason": str, "target": str}],
+    "counts": {action.value: int for action in Action},
+    "warnings": [str],
+}
 
 
 class PullRunsApi:
@@ -42,28 +44,73 @@ class PullRunsApi:
         """Returns the operations."""
         job = f"{V1}/jobs/{{name}}"
         return [
-            Operation("POST", f"{job}/run", "Start a run of a pull job; a disabled job needs the role admin",
-                      self._start, RUN, OPERATOR),
-            Operation("POST", f"{job}/dry-run", "List what a run would do with each remote file, and change nothing",
-                      self._dry_run, _PLAN, OPERATOR, query=(limit_field("files", DEFAULT_PLANNED_FILES),)),
-            Operation("POST", f"{job}/cancel", "Cancel the run that is in progress", self._cancel,
-                      {"run": (int, None)}, OPERATOR),
-            Operation("GET", f"{job}/runs", "List the recent runs of a pull job, newest first", self._runs,
-                      {"runs": [RUN]}),
-            Operation("GET", f"{job}/runs/{{id}}", "Show a run with its progress", self._run, RUN,
-                      where=(Field("id", "whole", "the run's id", required=True),),
-                      query=(Field("wait_ms", "whole", "first wait this long for the run to end", high=MAX_WAIT_MS),)),
-            Operation("GET", f"{job}/files", "List a pull job's records of remote files, newest first", self._files,
-                      {"files": [FILE], "more": bool}, query=(
-                          Field("state", "text", "only files in this state", choices=files.STATES),
-                          Field("path", "text", "only the versions of this remote file"),
-                          Field("before", "whole", "only records before this id", low=1),
-                          limit_field("files", DEFAULT_FILES))),
-            Operation("POST", f"{job}/forget", "Delete the records of a remote file, so that the job takes it again",
-                      self._forget, {"files": int}, body=(Field("path", "text", "the remote path", required=True),)),
-            Operation("POST", f"{job}/acknowledge", "Acknowledge lost files, so that the status no longer reports them",
-                      self._acknowledge, {"files": int}, OPERATOR,
-                      body=(Field("path", "text", "only the lost versions of this remote file; default: all"),)),
+            Operation(
+                "POST",
+                f"{job}/run",
+                "Start a run of a pull job; a disabled job needs the role admin",
+                self._start,
+                RUN,
+                OPERATOR,
+            ),
+            Operation(
+                "POST",
+                f"{job}/dry-run",
+                "List what a run would do with each remote file, and change nothing",
+                self._dry_run,
+                _PLAN,
+                OPERATOR,
+                query=(limit_field("files", DEFAULT_PLANNED_FILES),),
+            ),
+            Operation(
+                "POST",
+                f"{job}/cancel",
+                "Cancel the run that is in progress",
+                self._cancel,
+                {"run": (int, None)},
+                OPERATOR,
+            ),
+            Operation(
+                "GET", f"{job}/runs", "List the recent runs of a pull job, newest first", self._runs, {"runs": [RUN]}
+            ),
+            Operation(
+                "GET",
+                f"{job}/runs/{{id}}",
+                "Show a run with its progress",
+                self._run,
+                RUN,
+                where=(Field("id", "whole", "the run's id", required=True),),
+                query=(Field("wait_ms", "whole", "first wait this long for the run to end", high=MAX_WAIT_MS),),
+            ),
+            Operation(
+                "GET",
+                f"{job}/files",
+                "List a pull job's records of remote files, newest first",
+                self._files,
+                {"files": [FILE], "more": bool},
+                query=(
+                    Field("state", "text", "only files in this state", choices=files.STATES),
+                    Field("path", "text", "only the versions of this remote file"),
+                    Field("before", "whole", "only records before this id", low=1),
+                    limit_field("files", DEFAULT_FILES),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{job}/forget",
+                "Delete the records of a remote file, so that the job takes it again",
+                self._forget,
+                {"files": int},
+                body=(Field("path", "text", "the remote path", required=True),),
+            ),
+            Operation(
+                "POST",
+                f"{job}/acknowledge",
+                "Acknowledge lost files, so that the status no longer reports them",
+                self._acknowledge,
+                {"files": int},
+                OPERATOR,
+                body=(Field("path", "text", "only the lost versions of this remote file; default: all"),),
+            ),
         ]
 
     async def _job(self, call: Call) -> Job:
@@ -80,9 +127,21 @@ class PullRunsApi:
         job = await self._job(call)
         async with self._service.listed(job) as listed:
             plan = await dry_run(self._machine, job, *listed, call.query.get("limit", DEFAULT_PLANNED_FILES))
-        return {"files": [{"path": file.path, "size": file.size, "modified": mtime_text(file.mtime),
-                           "action": file.action, "reason": file.reason, "target": file.target} for file in plan.files],
-                "counts": plan.counts, "warnings": plan.warnings}
+        return {
+            "files": [
+                {
+                    "path": file.path,
+                    "size": file.size,
+                    "modified": mtime_text(file.mtime),
+                    "action": file.action,
+                    "reason": file.reason,
+                    "target": file.target,
+                }
+                for file in plan.files
+            ],
+            "counts": plan.counts,
+            "warnings": plan.warnings,
+        }
 
     async def _cancel(self, call: Call) -> Any:
         cancelled = await self._epoch.value(PullCancel((await self._job(call)).name, call.actor))
@@ -102,14 +161,18 @@ class PullRunsApi:
         job, query = await self._job(call), call.query
         state, before, limit = query.get("state"), query.get("before"), query.get("limit", DEFAULT_FILES)
         if "path" in query:
-            records = [record for record in self._pulls.files_at(job.id, self._recorded_path(job, query["path"]))
-                       if state in (None, record.state) and (before is None or record.number < before)]
+            records = [
+                record
+                for record in self._pulls.files_at(job.id, self._recorded_path(job, query["path"]))
+                if state in (None, record.state) and (before is None or record.number < before)
+            ]
         else:
             records = self._pulls.files(job.id, state=state, before=before, limit=limit + 1)
         page, more = records[:limit], len(records) > limit
         if more and (last := page[-1].number) == records[limit].number:  # `before` cannot continue within one id
             page = [record for record in page if record.number != last] or [
-                record for record in self._pulls.files_numbered(job.id, last) if state in (None, record.state)]
+                record for record in self._pulls.files_numbered(job.id, last) if state in (None, record.state)
+            ]
         return {"files": list(map(shown_file, page)), "more": more}
 
     async def _acknowledge(self, call: Call) -> Any:
@@ -122,8 +185,10 @@ class PullRunsApi:
             value = await self._epoch.value(PullAcknowledge(job.name, path, through, call.actor))
             count, more = count + value["files"], value["more"]
         if path and not count:
-            raise Rejected(Code.NOT_FOUND, f"the job {job.name} has no such lost file; see raftmft job files "
-                                           f"{job.name} --state lost")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"the job {job.name} has no such lost file; see raftmft job files {job.name} --state lost",
+            )
         return {"files": count}
 
     async def _forget(self, call: Call) -> Any:

@@ -48,8 +48,9 @@ class PullScheduler:
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [Task("pull-schedules", self._round, every(LOOK_EVERY_S), leader_only=True,
-                     on_standby=self._timetable.clear)]
+        return [
+            Task("pull-schedules", self._round, every(LOOK_EVERY_S), leader_only=True, on_standby=self._timetable.clear)
+        ]
 
     async def _round(self) -> None:
         if not self._machine.settings.is_paused:
@@ -63,8 +64,14 @@ class PullScheduler:
         runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
         last = self._machine.pulls.last_finished(job.id) if job and job.error else None
         # A member that is still starting, or has lost its quorum, comes last.
-        available.sort(key=lambda member: (not loads.get(member, {}).get("has_quorum"), self._view.is_distant(member),
-                                           last is not None and member <= last.member, runs[member]))
+        available.sort(
+            key=lambda member: (
+                not loads.get(member, {}).get("has_quorum"),
+                self._view.is_distant(member),
+                last is not None and member <= last.member,
+                runs[member],
+            )
+        )
         service = reachability.service_of(job.settings.connection if job else "")
         return ranked(self._machine.local_failures.of_service(service.name), available)[0]
 

@@ -21,8 +21,11 @@ class Selection:
     def __init__(self, settings: JobSettings, temporary_names: TemporaryNames, archives: Iterable[bytes] = ()) -> None:
         self._settings, self._temporary_names = settings, temporary_names
         self._selector = Selector(names=settings.patterns, exclude=settings.exclude)
-        self._archives = {one.lower() for one in (*settings.archive_paths, *archives)
-                          if below(settings.source_path.lower(), one.lower())}
+        self._archives = {
+            one.lower()
+            for one in (*settings.archive_paths, *archives)
+            if below(settings.source_path.lower(), one.lower())
+        }
         self._marker = settings.marker.encode().lower()
         literal_parts = self._marker.replace(_STEM, _NAME).split(_NAME)
         self._any_marker = re.compile(b".+".join(map(re.escape, literal_parts)), re.DOTALL)
@@ -62,8 +65,9 @@ class Selection:
 
     def leaves_out(self, path: bytes) -> bool:
         """Returns whether any remote path is excluded, or is in an excluded directory or in an archive."""
-        return (self._selector.excludes(below(self._settings.source_path, path) or ())
-                or not self._archives.isdisjoint(ancestors(path.lower())))
+        return self._selector.excludes(below(self._settings.source_path, path) or ()) or not self._archives.isdisjoint(
+            ancestors(path.lower())
+        )
 
     def is_marker(self, name: bytes) -> bool:
         """Returns whether a name has the form of the job's markers."""

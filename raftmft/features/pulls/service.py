@@ -61,8 +61,18 @@ MAX_INTERRUPTIONS = 10
 MAX_LOGOUT_S, LOGOUT_POLL_S = 5.0, 0.01
 _LASTING = (Step.VERIFY, Step.LOGIN)
 """Failures at these steps need an administrator, and repeating a wrong password could lock the account."""
-_COMMANDS = (commands.PullBegin, commands.PullAssign, commands.PullEnd, commands.PullCancel, commands.PullJobSet,
-             commands.PullJobRemove, commands.PullForget, ConnectionSet, PlanStep, UserRename)
+_COMMANDS = (
+    commands.PullBegin,
+    commands.PullAssign,
+    commands.PullEnd,
+    commands.PullCancel,
+    commands.PullJobSet,
+    commands.PullJobRemove,
+    commands.PullForget,
+    ConnectionSet,
+    PlanStep,
+    UserRename,
+)
 
 
 class PullService:
@@ -74,12 +84,21 @@ class PullService:
         self._slots, self._dry_run_slots = trio.Semaphore(MAX_PROCESSES), trio.Semaphore(MAX_DRY_RUNS)
         self._idle, self._mounts = IdleProcesses(), node.features.get(ConnectionsFeature).mounts
         self._index = JobIndex(self._machine)
-        self._runs = JobRunner(JobKind(
-            name="pull", noun="run", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
-            assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
-            reassign=lambda one: PullAssign(one.job, one.attempt, self._scheduler.choose_member()),
-            fail=lambda one, error: PullEnd(one.job, one.attempt, error),
-            max_interruptions=MAX_INTERRUPTIONS, leaves_draining_members=True), node)
+        self._runs = JobRunner(
+            JobKind(
+                name="pull",
+                noun="run",
+                commands=_COMMANDS,
+                new_progress=Progress,
+                begin=self._begin,
+                assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
+                reassign=lambda one: PullAssign(one.job, one.attempt, self._scheduler.choose_member()),
+                fail=lambda one, error: PullEnd(one.job, one.attempt, error),
+                max_interruptions=MAX_INTERRUPTIONS,
+                leaves_draining_members=True,
+            ),
+            node,
+        )
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
@@ -106,8 +125,11 @@ class PullService:
     async def listed(self, job: Job) -> AsyncIterator[tuple[Listing, Directories]]:
         """Like `listing`, and stays connected during the block."""
         self._refuse_if_paused(job)
-        if problem := (refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms())
-                       or location_problem(job, self._machine.profiles)):
+        if problem := (
+            refusal(self._machine, self._node.settings)
+            or self._machine.pulls.user_problem(job, now_ms())
+            or location_problem(job, self._machine.profiles)
+        ):
             raise RaftmftError(problem)
         fetcher = self._fetcher(job, self._dry_run_slots, Progress())
         directories = Directories(self._machine, self._index, job, fetcher)
@@ -118,8 +140,10 @@ class PullService:
                 return
         finally:
             await fetcher.close()
-        raise RaftmftError(f"the server was not listed within {MAX_DRY_RUN_S:g} s; check it with raftmft connection "
-                           f"test {job.settings.connection}")
+        raise RaftmftError(
+            f"the server was not listed within {MAX_DRY_RUN_S:g} s; check it with raftmft connection "
+            f"test {job.settings.connection}"
+        )
 
     def _refuse_if_paused(self, job: Job) -> None:
         if self._machine.events.destinations.of_connection(name := job.settings.connection).is_paused(now_ms()):
@@ -127,23 +151,44 @@ class PullService:
 
     def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
-        return Fetcher(endpoint, slots, progress, self._idle, credential_programs.answers(self._node.settings),
-                       str(self._node.data_dir.path) if self._machine.settings.level >= RELEASE_0_5 else "")
+        return Fetcher(
+            endpoint,
+            slots,
+            progress,
+            self._idle,
+            credential_programs.answers(self._node.settings),
+            str(self._node.data_dir.path) if self._machine.settings.level >= RELEASE_0_5 else "",
+        )
 
     def _begin(self, one: Assignment, progress: Progress) -> _AssignedRun | None:
         try:
             job, run = self._machine.pulls.current(one.job, one.attempt)
         except Refuse:
             return None
-        return _AssignedRun(self._node, job, run, progress, partial(self._fetcher, job, self._slots, progress),
-                            self._mounts.substitute, self._index)
+        return _AssignedRun(
+            self._node,
+            job,
+            run,
+            progress,
+            partial(self._fetcher, job, self._slots, progress),
+            self._mounts.substitute,
+            self._index,
+        )
 
 
 class _AssignedRun:
     """A run on this member, with its session. It begins a new Attempt after each outage or edit."""
 
-    def __init__(self, node: Node, job: Job, run: Run, progress: Progress, new_fetcher: Callable[[], Fetcher],
-                 substitute: Callable[[str, bool], Awaitable[str]], index: JobIndex) -> None:
+    def __init__(
+        self,
+        node: Node,
+        job: Job,
+        run: Run,
+        progress: Progress,
+        new_fetcher: Callable[[], Fetcher],
+        substitute: Callable[[str, bool], Awaitable[str]],
+        index: JobIndex,
+    ) -> None:
         self._node, self._machine, self._job, self._run = node, node.state.machine, job, run
         self._progress, self._new_fetcher, self._substitute = progress, new_fetcher, substitute
         self._index, self._session = index, 0
@@ -160,10 +205,20 @@ class _AssignedRun:
     async def _attempt_once(self) -> bool:
         """Returns False if the job was edited."""
         fetcher, is_done = self._new_fetcher(), False
-        rescuer = Rescuer(self._machine, self._node.epoch, self._node.contents, self._job, self._run,
-                          self._open_session)
-        self._attempt = Attempt(self._machine, self._node.epoch, self._job, self._run, fetcher, self._open_session,
-                                self._progress, rescuer, self._index)
+        rescuer = Rescuer(
+            self._machine, self._node.epoch, self._node.contents, self._job, self._run, self._open_session
+        )
+        self._attempt = Attempt(
+            self._machine,
+            self._node.epoch,
+            self._job,
+            self._run,
+            fetcher,
+            self._open_session,
+            self._progress,
+            rescuer,
+            self._index,
+        )
         if member := await self._substitute(self._job.settings.connection, self._job.settings.after != KEEP):
             await self._node.epoch.value(PullAssign(self._run.id, self._run.attempt, member))
             return True  # the end of an attempt that is no longer assigned is not committed
@@ -185,17 +240,24 @@ class _AssignedRun:
         if error is None and self._has_failures:
             await failover.succeeded(reachability.service_of(connection))
         elif reachability.may_be_local(self._machine, connection, error):
-            member = await failover.failed(reachability.service_of(connection), text, self._run.id,
-                                           rest_ms=KEEP_MEMBER_MS)
+            member = await failover.failed(
+                reachability.service_of(connection), text, self._run.id, rest_ms=KEEP_MEMBER_MS
+            )
             if member and self._run.attempt < MAX_ATTEMPTS:
                 return PullAssign(self._run.id, self._run.attempt, member)
         if text and text != self._job.error:
             log.error("job %s failed: %s", self._job.name, text, extra=fields(index=self._run.id))
         await self._report_login(error)
         is_lasting = isinstance(error, UserProblem | KeepsLosing) or (
-            isinstance(error, RemoteError) and error.step in _LASTING)
-        return PullEnd(self._run.id, self._run.attempt, text, self._attempt.report.encode(),
-                       wants_retry=self._attempt.has_unsettled if error is None else not is_lasting)
+            isinstance(error, RemoteError) and error.step in _LASTING
+        )
+        return PullEnd(
+            self._run.id,
+            self._run.attempt,
+            text,
+            self._attempt.report.encode(),
+            wants_retry=self._attempt.has_unsettled if error is None else not is_lasting,
+        )
 
     async def _report_login(self, error: Exception | None) -> None:
         """Jobs and pushes share an account, and therefore the delay after a refused login."""
@@ -203,9 +265,15 @@ class _AssignedRun:
         one = store.of_connection(self._job.settings.connection)
         if store.exist and (is_refused or (error is None and one.refusals)):
             with suppress(RaftmftError):
-                await self._node.epoch.execute(DestinationReport(
-                    one.name, REFUSED if is_refused else REACHED, self._run.id, sanitized(str(error or "")),
-                    needs_member=True))
+                await self._node.epoch.execute(
+                    DestinationReport(
+                        one.name,
+                        REFUSED if is_refused else REACHED,
+                        self._run.id,
+                        sanitized(str(error or "")),
+                        needs_member=True,
+                    )
+                )
 
     async def _open_session(self, stream: socket.socket, address: str) -> None:
         node, run, user = self._node, self._run, self._job.settings.user

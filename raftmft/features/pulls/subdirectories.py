@@ -16,7 +16,8 @@ from raftmft.outbound.remote.checks import shown
 
 _NO_DELIVERIES = re.compile(
     rb"(?i)\.trash(es|-\d+)?|[#.@]recycle|\$recycle\.bin|recycler|[#.~]snapshots?|\.snap|\.zfs|@recently-snapshot|"
-    rb"\.stversions|\.rsync-partial|\.~tmp~|lost\+found")
+    rb"\.stversions|\.rsync-partial|\.~tmp~|lost\+found"
+)
 _LIKE_A_DIRECTORY = re.compile(r"!(\.[^.]*|[^.*?]+)")
 """A hidden name, or an exact name without an extension."""
 
@@ -24,8 +25,11 @@ _LIKE_A_DIRECTORY = re.compile(r"!(\.[^.]*|[^.*?]+)")
 def of_names(settings: JobSettings) -> list[str]:
     """Returns a line for each negative pattern that looks like the name of a directory."""
     selector = Selector(exclude=settings.exclude)
-    return [_only_files(settings, one) for one in settings.patterns.split(",")
-            if settings.recursive and _LIKE_A_DIRECTORY.fullmatch(one) and not selector.excludes((one[1:].encode(),))]
+    return [
+        _only_files(settings, one)
+        for one in settings.patterns.split(",")
+        if settings.recursive and _LIKE_A_DIRECTORY.fullmatch(one) and not selector.excludes((one[1:].encode(),))
+    ]
 
 
 def of_archives(jobs: Mapping[str, JobSettings]) -> Iterator[tuple[str, str, str]]:
@@ -59,16 +63,20 @@ async def of_listing(name: str, settings: JobSettings, listing: Listing, directo
 
 
 def _only_files(settings: JobSettings, pattern: str) -> str:
-    return (f"{pattern} in --names applies only to files, so the job still enters directories with such a name; to "
-            f"leave them out, {_advice(settings, pattern[1:])}")
+    return (
+        f"{pattern} in --names applies only to files, so the job still enters directories with such a name; to "
+        f"leave them out, {_advice(settings, pattern[1:])}"
+    )
 
 
 def _entered(name: str, settings: JobSettings, path: bytes, what: str) -> str:
     verb = "takes" if settings.after == KEEP else f"takes and {settings.after}s"
     relative = b"/".join(below(settings.source_path, path) or ()).decode(errors="surrogateescape")
     pattern = "/" + "".join(one if one.isprintable() and one not in "*[,\\" else "?" for one in relative)
-    return (f"the job {name} {verb} the files in {shown(path)}, which is {what}; to leave it out, "
-            f"{_advice(settings, pattern)}")
+    return (
+        f"the job {name} {verb} the files in {shown(path)}, which is {what}; to leave it out, "
+        f"{_advice(settings, pattern)}"
+    )
 
 
 def _advice(settings: JobSettings, pattern: str) -> str:

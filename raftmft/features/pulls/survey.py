@@ -69,15 +69,17 @@ def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
         return record.size == file.size
     shift_s = abs(file.mtime - record.mtime)
     recorded_s = min(record.time_ms, now_ms()) // 1000  # the state's time stays ahead after a wrong clock
-    return not shift_s or (shift_s <= MAX_ZONE_SHIFT_S and not shift_s % ZONE_STEP_S
-                           and file.mtime < recorded_s - MAX_ZONE_SHIFT_S)
+    return not shift_s or (
+        shift_s <= MAX_ZONE_SHIFT_S and not shift_s % ZONE_STEP_S and file.mtime < recorded_s - MAX_ZONE_SHIFT_S
+    )
 
 
 class Surveyor:
     """Makes the survey of one listing. Without `is_accounting` (feature level 13), it only ages records."""
 
-    def __init__(self, store: PullStore, job: Job, selection: Selection, listing: Listing, *,
-                 is_accounting: bool) -> None:
+    def __init__(
+        self, store: PullStore, job: Job, selection: Selection, listing: Listing, *, is_accounting: bool
+    ) -> None:
         self._store, self._job, self._selection, self._listing = store, job, selection, listing
         self._is_accounting = is_accounting
         self._survey = Survey()
@@ -163,8 +165,12 @@ class Surveyor:
         if record.state == HELD:
             self._survey.held.append(record)
             return
-        if record.state == REFUSED and self._is_accounting and not record.missing_ms and (
-                record.path not in self._by_path and self._selection.selects(record.path)):
+        if (
+            record.state == REFUSED
+            and self._is_accounting
+            and not record.missing_ms
+            and (record.path not in self._by_path and self._selection.selects(record.path))
+        ):
             self._survey.lost[GONE].append(record)
             return
         # An empty directory may be a volume that is not mounted, unless the job itself empties it.
@@ -177,8 +183,11 @@ class Surveyor:
             self._survey.marks[Mark.EXPIRED].append(record.key)
 
     async def _find_respelled(self, directories: Directories) -> None:
-        new = {(file.name.lower(), file.mtime) async for key, file in sliced(self._listing.files.items())
-               if key not in self._known}
+        new = {
+            (file.name.lower(), file.mtime)
+            async for key, file in sliced(self._listing.files.items())
+            if key not in self._known
+        }
         if records := [one async for one in sliced(self._unlisted) if (_name_of(one), one.mtime) in new]:
             found = await directories.respelled(records, self._listing)
             self._survey.respelled = {key: one for key, one in found.items() if key not in self._known}

@@ -29,9 +29,18 @@ _PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "
 class Taker:
     """The transfers of one attempt. Methods raise RaftmftError, but no FileError. `check_user` may raise too."""
 
-    def __init__(self, job: Job, planner: Planner, fetcher: Fetcher, recorder: Recorder, removal: Removal,
-                 open_session: OpenSession, progress: Progress, check_user: Callable[[], None],
-                 rescuer: Rescuer) -> None:
+    def __init__(
+        self,
+        job: Job,
+        planner: Planner,
+        fetcher: Fetcher,
+        recorder: Recorder,
+        removal: Removal,
+        open_session: OpenSession,
+        progress: Progress,
+        check_user: Callable[[], None],
+        rescuer: Rescuer,
+    ) -> None:
         self._settings, self._planner, self._fetcher = job.settings, planner, fetcher
         self._recorder, self._removal, self._progress = recorder, removal, progress
         self._open_session, self._check_user, self._rescuer = open_session, check_user, rescuer

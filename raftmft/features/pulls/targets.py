@@ -51,15 +51,18 @@ def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
     elif view.is_private(path):
         problem = RESERVED
     elif lacking := rights.words_of(needed & ~rule.rights):
-        problem = (f"the user {user} has no {' or '.join(lacking)} right in {settings.target} ({location}); choose "
-                   "another directory, or add the right with raftmft folder grant")
+        problem = (
+            f"the user {user} has no {' or '.join(lacking)} right in {settings.target} ({location}); choose "
+            "another directory, or add the right with raftmft folder grant"
+        )
     return Target(location, rule.rights, problem)
 
 
 def is_retargeted(before: Job | None, settings: JobSettings) -> bool:
     """Returns whether a job is new, or gets another value for a setting that decides which rights it needs."""
-    return before is None or any(getattr(before.settings, name) != getattr(settings, name)
-                                 for name in ("user", "target", "if_exists"))
+    return before is None or any(
+        getattr(before.settings, name) != getattr(settings, name) for name in ("user", "target", "if_exists")
+    )
 
 
 def view_of(user: str, account: Fields, lookup: Lookup) -> View:

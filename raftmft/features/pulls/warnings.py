@@ -26,16 +26,21 @@ MAX_OVERLAPS = 5
 
 async def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Target | None) -> list[str]:
     """Returns one line for each doubtful setting of the job with this name."""
-    return [*_of_settings(machine, settings), *(_of_target(machine, settings, target) if target else ()),
-            *await read_view(machine.path, lambda view: list(islice(_overlaps(view, name, settings), MAX_OVERLAPS)))]
+    return [
+        *_of_settings(machine, settings),
+        *(_of_target(machine, settings, target) if target else ()),
+        *await read_view(machine.path, lambda view: list(islice(_overlaps(view, name, settings), MAX_OVERLAPS))),
+    ]
 
 
 def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bool]) -> Iterator[str]:
     """Yields a line if the target has the name of a shared folder, but leads into the user's home."""
     path = settings.target_path
     if path and not target.location.startswith("/:") and is_folder(folder := text_of(path[0])):
-        yield (f"the files go to {target.location} in the home of {settings.user}, not to the shared folder {folder}; "
-               "to change that, use raftmft folder grant, and then give --to again")
+        yield (
+            f"the files go to {target.location} in the home of {settings.user}, not to the shared folder {folder}; "
+            "to change that, use raftmft folder grant, and then give --to again"
+        )
 
 
 def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
@@ -43,11 +48,15 @@ def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
         if "\\" not in pattern and machine.namespace.fresh.is_temporary(bytes_of(pattern)):
             yield f"{pattern} is a temporary name (see the option upload.temporary_names), so such files are not taken"
     if settings.after != KEEP and not settings.marker and not settings.stable_for_s:
-        yield (f"the job may take and {settings.after} a file that the partner is still writing; unless files appear "
-               "there complete, give --stable-for or --marker")
+        yield (
+            f"the job may take and {settings.after} a file that the partner is still writing; unless files appear "
+            "there complete, give --stable-for or --marker"
+        )
     if settings.after == DELETE and settings.if_exists == REPLACE:
-        yield ("a file replaces an earlier one of the same name, which is also deleted on the server; to keep both, "
-               "use --if-exists rename")
+        yield (
+            "a file replaces an earlier one of the same name, which is also deleted on the server; to keep both, "
+            "use --if-exists rename"
+        )
 
 
 def _of_target(machine: Machine, settings: JobSettings, target: Target) -> Iterator[str]:
@@ -55,8 +64,10 @@ def _of_target(machine: Machine, settings: JobSettings, target: Target) -> Itera
     yield from of_home(settings, target, partial(machine.catalog.has, FOLDER))
     if not target.rights & rights.MKDIR:
         if not _exists(machine, settings):
-            yield (f"{settings.target} does not exist, and {user} has no mkdir right there; create the directory, or "
-                   "add the right with raftmft folder grant")
+            yield (
+                f"{settings.target} does not exist, and {user} has no mkdir right there; create the directory, or "
+                "add the right with raftmft folder grant"
+            )
         elif settings.recursive:
             yield f"{user} has no mkdir right in {settings.target}, so files in new subdirectories will fail"
 
@@ -80,16 +91,23 @@ def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str
         if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
             continue
         other_directory = whole_path(servers[other.connection], other.source_path)
-        if not (directory == other_directory or (settings.recursive and below(directory, other_directory))
-                or (other.recursive and below(other_directory, directory))):
+        if not (
+            directory == other_directory
+            or (settings.recursive and below(directory, other_directory))
+            or (other.recursive and below(other_directory, directory))
+        ):
             continue
         verb = "takes" if other.after == KEEP else f"takes and {other.after}s"
         if account_of(servers[other.connection]) != account_of(own):
-            yield (f"the job {job.name} {verb} the same files if the connection {other.connection} leads to the same "
-                   "server, so one job may remove a file before the other has taken it; let both use one connection")
+            yield (
+                f"the job {job.name} {verb} the same files if the connection {other.connection} leads to the same "
+                "server, so one job may remove a file before the other has taken it; let both use one connection"
+            )
         else:
-            yield (f"the job {job.name}{' (disabled)' * (not other.enabled)} {verb} the same files; each job stores "
-                   "its own copy, and a file stays on the server until both have taken it")
+            yield (
+                f"the job {job.name}{' (disabled)' * (not other.enabled)} {verb} the same files; each job stores "
+                "its own copy, and a file stays on the server until both have taken it"
+            )
 
 
 def same_servers(view: StateView, own: Endpoint) -> dict[str, Endpoint]:
@@ -97,10 +115,17 @@ def same_servers(view: StateView, own: Endpoint) -> dict[str, Endpoint]:
     part = json.dumps(own.directory)[1:-1] if own.kind == DIRECTORY else plain_part(own.bucket or own.user)
     rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%')", part.lower())
     if own.kind == DIRECTORY:  # the connections to the directories above it
-        rows += view.rows("SELECT name, spec FROM connections "
-                          "WHERE instr(?, replace(json_extract(spec, '$.url'), 'file://', '')) = 1", own.directory)
-    return {name: server for name, spec in rows if account_of(server := _pinned(spec)) == account_of(own)
-            or (server.user == own.user and set(server.host_keys) & set(own.host_keys))}
+        rows += view.rows(
+            "SELECT name, spec FROM connections "
+            "WHERE instr(?, replace(json_extract(spec, '$.url'), 'file://', '')) = 1",
+            own.directory,
+        )
+    return {
+        name: server
+        for name, spec in rows
+        if account_of(server := _pinned(spec)) == account_of(own)
+        or (server.user == own.user and set(server.host_keys) & set(own.host_keys))
+    }
 
 
 def _pinned(text: str) -> Endpoint:
@@ -114,11 +139,19 @@ def wanted_patterns(patterns: str) -> list[str]:
 
 def merged_patterns(first: str, patterns: str) -> list[str]:
     """Returns names that are likely to match both a pattern and a list, if any does."""
-    return list(dict.fromkeys(name for second in wanted_patterns(patterns)
-                              for name in (first.replace("*", second), second.replace("*", first), first, second)))
+    return list(
+        dict.fromkeys(
+            name
+            for second in wanted_patterns(patterns)
+            for name in (first.replace("*", second), second.replace("*", first), first, second)
+        )
+    )
 
 
 def _may_share_names(one: JobSettings, other: JobSettings) -> bool:
     """An estimate: it tries names that are made from one pattern of each job."""
-    return any(name_fits(one.patterns, name.encode()) and name_fits(other.patterns, name.encode())
-               for first in wanted_patterns(one.patterns) for name in merged_patterns(first, other.patterns))
+    return any(
+        name_fits(one.patterns, name.encode()) and name_fits(other.patterns, name.encode())
+        for first in wanted_patterns(one.patterns)
+        for name in merged_patterns(first, other.patterns)
+    )

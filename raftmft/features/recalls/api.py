@@ -32,12 +32,16 @@ INDEX_LIMIT_S = 10.0
 """How long a preview waits for the transfer index. A recall is urgent, and does not depend on it."""
 PREVIEW = {**SHAPE, "fingerprint": str, "downloads": [DOWNLOAD], "history_complete": bool}
 _PATH = Field("path", "text", "/USER/path or /:FOLDER/path, escaped as in the audit log", required=True)
-_FLAGS = (Field("recursive", "flag", "allow a directory, with everything in it"),
-          Field("keep_events", "flag", "let the unfinished events of rules still deliver the files"))
+_FLAGS = (
+    Field("recursive", "flag", "allow a directory, with everything in it"),
+    Field("keep_events", "flag", "let the unfinished events of rules still deliver the files"),
+)
 _REMOVE = (_PATH, Field("version", "whole", "hide this former version or trash entry from users instead"), *_FLAGS)
 _MOVE = (_PATH, replace(_PATH, name="to", help="the new path or, with a final slash, the new directory"), *_FLAGS)
-_CONFIRMATION = (Field("reason", "text", "the reason, for the audit log", most=MAX_REASON_CHARS),
-                 Field("fingerprint", "text", "from the preview; the request is refused if the files have changed"))
+_CONFIRMATION = (
+    Field("reason", "text", "the reason, for the audit log", most=MAX_REASON_CHARS),
+    Field("fingerprint", "text", "from the preview; the request is refused if the files have changed"),
+)
 _T = TypeVar("_T")
 
 
@@ -50,13 +54,37 @@ class RecallsApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("POST", f"{V1}/file/remove", "Remove a file or directory; only administrators can restore it",
-                      self._recall, RESULT, OPERATOR, body=(*_REMOVE, *_CONFIRMATION)),
-            Operation("POST", f"{V1}/file/move", "Move a file or directory, also to another home or folder",
-                      self._recall, RESULT, OPERATOR, body=(*_MOVE, *_CONFIRMATION)),
-            *(Operation("GET", f"{V1}/impact/file-{verb}",
-                        f"Preview the effects of `raftmft file {verb}`, without changing anything", self._preview,
-                        PREVIEW, OPERATOR, query=query) for verb, query in (("remove", _REMOVE), ("move", _MOVE)))]
+            Operation(
+                "POST",
+                f"{V1}/file/remove",
+                "Remove a file or directory; only administrators can restore it",
+                self._recall,
+                RESULT,
+                OPERATOR,
+                body=(*_REMOVE, *_CONFIRMATION),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/file/move",
+                "Move a file or directory, also to another home or folder",
+                self._recall,
+                RESULT,
+                OPERATOR,
+                body=(*_MOVE, *_CONFIRMATION),
+            ),
+            *(
+                Operation(
+                    "GET",
+                    f"{V1}/impact/file-{verb}",
+                    f"Preview the effects of `raftmft file {verb}`, without changing anything",
+                    self._preview,
+                    PREVIEW,
+                    OPERATOR,
+                    query=query,
+                )
+                for verb, query in (("remove", _REMOVE), ("move", _MOVE))
+            ),
+        ]
 
     async def _preview(self, call: Call) -> Any:
         def examine(view: StateView) -> tuple[Plan, Impact]:
@@ -85,8 +113,9 @@ class RecallsApi:
             except RaftmftError as error:
                 found.gaps = [str(error)]
         names = self._machine.users.names  # a former name may belong to another partner by now
-        found.downloads = [replace(one, user=names.current(one.user, one.record_index) or one.user)
-                           for one in found.downloads]
+        found.downloads = [
+            replace(one, user=names.current(one.user, one.record_index) or one.user) for one in found.downloads
+        ]
         if files and (removed := self._machine.audit.removed).affects(min(file.version for file in files) - 1):
             found.gaps.append(removed.notice)
         return found

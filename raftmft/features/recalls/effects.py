@@ -42,8 +42,10 @@ class Effects:
             if plan.target:
                 self._add_destination(impact, plan.target.text)
             elif any(MessageStore(self._view.context).has_body(file.digest) for file in self._files[:MAX_EXAMINED]):
-                impact.warnings.append("The evidence of AS2 messages will no longer include this content. If you need "
-                                       "it, first run raftmft as2 message export.")
+                impact.warnings.append(
+                    "The evidence of AS2 messages will no longer include this content. If you need "
+                    "it, first run raftmft as2 message export."
+                )
         impact.warnings += [*self._sessions(), *self._remaining(), *self._restorable()]
         return impact
 
@@ -56,10 +58,13 @@ class Effects:
         else:
             yield f"Removes {plan.source.text}: {amount.text('files')}."
         if amount.number:
-            yield (f"Only administrators can restore {'it' if amount.number == 1 else 'them'} from the trash of "
-                   f"{plan.source.tree_name}, for at least {RESTORABLE_DAYS} days.")
-        if versions := sum(self._view.total("kept WHERE file = +? AND file > 0", file.inode).number
-                           for file in self._files):
+            yield (
+                f"Only administrators can restore {'it' if amount.number == 1 else 'them'} from the trash of "
+                f"{plan.source.tree_name}, for at least {RESTORABLE_DAYS} days."
+            )
+        if versions := sum(
+            self._view.total("kept WHERE file = +? AND file > 0", file.inode).number for file in self._files
+        ):
             yield f"Also hides {counted(versions, 'former version')} from users."
         if not plan.request.version and (links := self._links(plan.source.text, [one.inode for one in plan.items])):
             yield f"No longer available through {some_of(links)}."
@@ -70,16 +75,27 @@ class Effects:
         readers = {one for file in self._files for one in self._queries.readers(file.inode, file.version)}
         writers = {one for file in self._files for _, one in self._queries.writers(file.inode)}
         for sessions, verb in ((readers, "downloaded"), (writers, "overwritten or copied")):
-            if names := {actor_text(*row) for session in sessions for row in self._view.rows(
+            if names := {
+                actor_text(*row)
+                for session in sessions
+                for row in self._view.rows(
                     "SELECT u.name, link, email, v.name FROM sessions s JOIN users u USING (uid) LEFT JOIN "
-                    "visitor_sessions v ON session = s.id WHERE s.id = ?", session)}:
+                    "visitor_sessions v ON session = s.id WHERE s.id = ?",
+                    session,
+                )
+            }:
                 ending = "" if self._plan.refusal else f" This disconnects {counted(len(sessions), 'session')}."
                 yield f"Being {verb} now by {some_of(names)}.{ending}"
         # The end of a read can be reported after that of its session, and only then reaches the transfer index.
         versions = {file.version for file in self._files}
-        if names := {actor_text(*who) for version, *who in self._view.rows(
+        if names := {
+            actor_text(*who)
+            for version, *who in self._view.rows(
                 "SELECT version, user, link, email, name FROM opens LEFT JOIN visitor_sessions USING (session) WHERE "
-                "left_ms > 0") if version in versions}:
+                "left_ms > 0"
+            )
+            if version in versions
+        }:
             yield f"Just downloaded, at least in part, by {some_of(names)}."
 
     def _add_events(self, impact: Impact) -> None:
@@ -91,19 +107,27 @@ class Effects:
             continuing |= own | batches
         elif own:
             impact.count("events", Amount(len(own)))
-            impact.warnings.append(f"Drops the unfinished {_events(own)}. A running action may still finish. To "
-                                   "deliver a restored or moved file, use raftmft rule run.")
+            impact.warnings.append(
+                f"Drops the unfinished {_events(own)}. A running action may still finish. To "
+                "deliver a restored or moved file, use raftmft rule run."
+            )
         if batches - continuing:
-            impact.warnings.append(f"Leaves the waiting batch in {_events(batches - continuing)}. A batch with a "
-                                   "marker then needs the correct file, or raftmft event close.")
+            impact.warnings.append(
+                f"Leaves the waiting batch in {_events(batches - continuing)}. A batch with a "
+                "marker then needs the correct file, or raftmft event close."
+            )
         if continuing:
             impact.warnings.append(f"Can still be delivered by {_events(continuing)}; see raftmft event drop.")
 
     def _remaining(self) -> Iterator[str]:
         gate, tree = self._view.fs.namespace.gate, self._plan.source.tree_name
-        names = {tree + path_text((*gate.path_of(parent), name)) for file in self._files[:MAX_EXAMINED]
-                 for parent, name in self._view.rows("SELECT parent, name FROM dentries WHERE inode = ? LIMIT 100",
-                                                     file.inode)}
+        names = {
+            tree + path_text((*gate.path_of(parent), name))
+            for file in self._files[:MAX_EXAMINED]
+            for parent, name in self._view.rows(
+                "SELECT parent, name FROM dentries WHERE inode = ? LIMIT 100", file.inode
+            )
+        }
         if others := names - {file.path for file in self._files}:
             yield f"Stays available under other names (hard links): {some_of(others)}."
 
@@ -112,21 +136,37 @@ class Effects:
         view, files = self._view, [file for file in self._files[:MAX_EXAMINED] if file.size]
         if not files:
             return
-        contents = {file.digest for file in files if file.digest} | {ids for file in files for ids, in view.rows(
-            "SELECT ids FROM inodes WHERE id = ? UNION SELECT ids FROM kept WHERE version = ?",
-            file.inode, file.version)}
-        rows = [*(row for file in files for row in view.rows(f"{_KEPT} version = ?", file.version)),
-                *view.rows(f"{_KEPT} {SYNTHETIC_VERSION} AND at >= ? ORDER BY at LIMIT ?",
-                           min(file.version for file in files), MAX_KEPT_EXAMINED),
-                *view.rows(f"{_KEPT} tree = ? ORDER BY version DESC LIMIT ?", self._plan.source.tree,
-                           MAX_KEPT_EXAMINED)]
+        contents = {file.digest for file in files if file.digest} | {
+            ids
+            for file in files
+            for (ids,) in view.rows(
+                "SELECT ids FROM inodes WHERE id = ? UNION SELECT ids FROM kept WHERE version = ?",
+                file.inode,
+                file.version,
+            )
+        }
+        rows = [
+            *(row for file in files for row in view.rows(f"{_KEPT} version = ?", file.version)),
+            *view.rows(
+                f"{_KEPT} {SYNTHETIC_VERSION} AND at >= ? ORDER BY at LIMIT ?",
+                min(file.version for file in files),
+                MAX_KEPT_EXAMINED,
+            ),
+            *view.rows(f"{_KEPT} tree = ? ORDER BY version DESC LIMIT ?", self._plan.source.tree, MAX_KEPT_EXAMINED),
+        ]
         paths, inodes = {file.path for file in self._files}, {file.inode for file in self._files} - {0}
-        same = {(view.policies.path_of(tree) + path, version) for version, tree, file, path, ids, digest in rows
-                if (ids in contents or digest in contents) and file not in inodes
-                and not recall_of(view.fs.namespace, version)}
+        same = {
+            (view.policies.path_of(tree) + path, version)
+            for version, tree, file, path, ids, digest in rows
+            if (ids in contents or digest in contents)
+            and file not in inodes
+            and not recall_of(view.fs.namespace, version)
+        }
         if others := {f"{quote(path)} --version {version}" for path, version in same if path not in paths}:
-            yield ("Users may still restore the same content from the trash or versions of other paths. To prevent "
-                   f"that, run raftmft file remove with: {some_of(others)}.")
+            yield (
+                "Users may still restore the same content from the trash or versions of other paths. To prevent "
+                f"that, run raftmft file remove with: {some_of(others)}."
+            )
 
     def _add_destination(self, impact: Impact, to: str) -> None:
         view, (state, settings, _, audit) = self._view, self._view.context
@@ -138,22 +178,31 @@ class Effects:
             impact.warnings.append(f"{self._plan.source.tree_name} is a quarantine, whose files failed inspection.")
         for file in self._files[:MAX_EXAMINED]:
             senders = view.rows("SELECT name FROM inodes i JOIN users u ON u.uid = gid WHERE i.id = ?", file.inode)
-            facts = registry.facts(user=senders[0][0] if senders else "", path="/" + file.to.split("/", 2)[2],
-                                   size=file.size, file=file.to)
+            facts = registry.facts(
+                user=senders[0][0] if senders else "", path="/" + file.to.split("/", 2)[2], size=file.size, file=file.to
+            )
             rules.update(rule.name for rule in registry.matching(UPLOAD, facts))
-        impact.lines += [f"Rule {rule} does not run for a move. To run it afterward: raftmft rule run {quote(rule)} "
-                         f"{quote(to)}" for rule in sorted(rules)]
+        impact.lines += [
+            f"Rule {rule} does not run for a move. To run it afterward: raftmft rule run {quote(rule)} {quote(to)}"
+            for rule in sorted(rules)
+        ]
 
     def _links(self, path: str, inodes: Iterable[int]) -> set[str]:
         """Names the share links to these inodes, and those to a directory above the path that include it."""
         at = self._queries.locate(path)
-        return {f"link {link} of {owner}"
-                for inode, name in (*zip(at.chain, at.names, strict=False), *((one, None) for one in inodes))
-                for link, owner in self._view.rows(
-                    "SELECT l.id, u.name FROM share_links l JOIN users u USING (uid) WHERE inode = ?1 AND "
-                    "kind = 'share' AND +l.expires_ms > ?3 AND (?2 IS NULL OR NOT EXISTS (SELECT 1 FROM link_files "
-                    "WHERE link = l.id) OR EXISTS (SELECT 1 FROM link_files f JOIN dentries d USING (name, inode) "
-                    "WHERE link = l.id AND parent = ?1 AND f.name = ?2))", inode, name, self._now_ms)}
+        return {
+            f"link {link} of {owner}"
+            for inode, name in (*zip(at.chain, at.names, strict=False), *((one, None) for one in inodes))
+            for link, owner in self._view.rows(
+                "SELECT l.id, u.name FROM share_links l JOIN users u USING (uid) WHERE inode = ?1 AND "
+                "kind = 'share' AND +l.expires_ms > ?3 AND (?2 IS NULL OR NOT EXISTS (SELECT 1 FROM link_files "
+                "WHERE link = l.id) OR EXISTS (SELECT 1 FROM link_files f JOIN dentries d USING (name, inode) "
+                "WHERE link = l.id AND parent = ?1 AND f.name = ?2))",
+                inode,
+                name,
+                self._now_ms,
+            )
+        }
 
 
 def _events(events: set[tuple[int, str]]) -> str:

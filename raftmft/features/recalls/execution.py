@@ -34,8 +34,9 @@ RESULT = {"path": str, "to": (str, None), "files": int, "bytes": int, "sessions"
 class Execution:
     """Carries out one plan."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, inspector: Inspector, plan: Plan, reason: str,
-                 actor: str) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, inspector: Inspector, plan: Plan, reason: str, actor: str
+    ) -> None:
         self._machine, self._epoch, self._inspector, self._plan = machine, epoch, inspector, plan
         self._reason, self._actor, self._to_tree = reason, actor, plan.target.tree if plan.target else 0
         self._done: set[Item] = set()
@@ -64,11 +65,19 @@ class Execution:
             progress = f"{done} of {counted(len(files), 'file')} {'moved' if plan.target else 'removed'}; " * bool(done)
             raise Rejected(self._refusals[0].code, progress + self._refusals[0].text)
         if self._remaining:
-            self._warnings.append("these directories stay, because they are not empty, or a grant, an upload or a link "
-                                  f"needs them: {some_of(self._remaining)}")
-        return {"path": plan.source.text, "to": plan.target.text if plan.target else None, "files": len(files),
-                "bytes": sum(file.size for file in files), "sessions": len(self._sessions),
-                "events": len(self._events), "warnings": self._warnings}
+            self._warnings.append(
+                "these directories stay, because they are not empty, or a grant, an upload or a link "
+                f"needs them: {some_of(self._remaining)}"
+            )
+        return {
+            "path": plan.source.text,
+            "to": plan.target.text if plan.target else None,
+            "files": len(files),
+            "bytes": sum(file.size for file in files),
+            "sessions": len(self._sessions),
+            "events": len(self._events),
+            "warnings": self._warnings,
+        }
 
     async def _step(self, item: Item) -> None:
         """A file that is refused does not keep the others with the wrong partner."""
@@ -84,8 +93,16 @@ class Execution:
             self._refusals.append(explained(item.path, rejection))
 
     async def _file(self, item: Item) -> Rejection | None:
-        command = FileRecall(item.path, item.inode, item.version, item.to, self._to_tree,
-                             self._plan.request.keep_events, self._reason, self._actor)
+        command = FileRecall(
+            item.path,
+            item.inode,
+            item.version,
+            item.to,
+            self._to_tree,
+            self._plan.request.keep_events,
+            self._reason,
+            self._actor,
+        )
         for _ in range(MAX_ROUNDS):
             outcome = await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
             if outcome.rejection is not None:
@@ -107,8 +124,12 @@ class Execution:
         versions, removed_at = {item.version for item in self._done}, self._machine.applied
         await trio.sleep(LATE_OPENS_S)
         await self._epoch.barrier()
-        opens = await read_view(self._machine.path, lambda view: view.rows(
-            "SELECT session, version FROM opens o JOIN sessions s ON s.id = session WHERE o.at < ?", removed_at))
+        opens = await read_view(
+            self._machine.path,
+            lambda view: view.rows(
+                "SELECT session, version FROM opens o JOIN sessions s ON s.id = session WHERE o.at < ?", removed_at
+            ),
+        )
         for session in {session for session, version in opens if version in versions}:
             if (await self._epoch.execute(SessionKill(session, self._actor), timeout_s=COMMAND_LIMIT_S)).ok:
                 self._sessions.add(session)

@@ -21,8 +21,16 @@ from raftmft.text.display import actor_text
 
 MAX_DOWNLOADS = 1000
 MAX_ACTIONS = 10
-DOWNLOAD = {"transfer": str, "time": str, "user": str, "link": (int, None), "visitor_email": (str, None),
-            "address": str, "location": str, "complete": bool}
+DOWNLOAD = {
+    "transfer": str,
+    "time": str,
+    "user": str,
+    "link": (int, None),
+    "visitor_email": (str, None),
+    "address": str,
+    "location": str,
+    "complete": bool,
+}
 _WAS_OPENED = "merged IS NULL AND (took_records NOT NULL OR size NOT NULL)"
 """Excludes the downloads that were refused before a byte was sent."""
 
@@ -53,15 +61,35 @@ class Exposure:
             time = iso(last.time_ms)[:19].replace("T", " ")
             impact.warnings.append(
                 f"{'Already' if is_complete else 'Partly'} downloaded by {who}{times} at {time} UTC"
-                f"{last.address and f' from {last.address}'}: {some_of({one.location for one in downloads})}.")
+                f"{last.address and f' from {last.address}'}: {some_of({one.location for one in downloads})}."
+            )
         if not self.downloads and not self.gaps:
             impact.lines.append("No finished or interrupted download of this content is recorded.")
 
     def document(self) -> dict[str, Any]:
         """Returns the keys for programs."""
-        return {"history_complete": not self.gaps, "downloads": [
-            dict(zip(DOWNLOAD, (one.id, iso(one.time_ms), one.user, one.link, one.visitor_email, one.address,
-                                one.location, one.result == OK), strict=True)) for one in self.downloads]}
+        return {
+            "history_complete": not self.gaps,
+            "downloads": [
+                dict(
+                    zip(
+                        DOWNLOAD,
+                        (
+                            one.id,
+                            iso(one.time_ms),
+                            one.user,
+                            one.link,
+                            one.visitor_email,
+                            one.address,
+                            one.location,
+                            one.result == OK,
+                        ),
+                        strict=True,
+                    )
+                )
+                for one in self.downloads
+            ],
+        }
 
 
 def exposure_of(db: sqlite3.Connection, files: Sequence[Item]) -> Exposure:
@@ -73,13 +101,20 @@ def exposure_of(db: sqlite3.Connection, files: Sequence[Item]) -> Exposure:
     origins = sorted({one for some in uploads.values() for one in some})
     keys = set(_without_upload(db, list(uploads), origins[0]) if origins else ())
     for upload in filter(None, origins):
-        keys.update(no for no, in db.execute(f"SELECT no FROM transfers WHERE upload = ? AND {_WAS_OPENED} ORDER BY "
-                                             "idx DESC LIMIT ?", (upload, MAX_DOWNLOADS + 1)))
+        keys.update(
+            no
+            for (no,) in db.execute(
+                f"SELECT no FROM transfers WHERE upload = ? AND {_WAS_OPENED} ORDER BY idx DESC LIMIT ?",
+                (upload, MAX_DOWNLOADS + 1),
+            )
+        )
         if upload >= first_key(db):
             found.copies.update(timeline_of(db, upload).locations)
-        for what, location, detail in db.execute("SELECT what, location, detail FROM steps WHERE owner = ? AND what IN "
-                                                 "('action ok', 'action sent', 'copied by client') ORDER BY no",
-                                                 (upload,)):
+        for what, location, detail in db.execute(
+            "SELECT what, location, detail FROM steps WHERE owner = ? AND what IN "
+            "('action ok', 'action sent', 'copied by client') ORDER BY no",
+            (upload,),
+        ):
             if what.startswith("action"):
                 found.actions.append(f"{location}: {detail}")
             else:
@@ -89,11 +124,17 @@ def exposure_of(db: sqlite3.Connection, files: Sequence[Item]) -> Exposure:
     found.downloads = [transfer_at(db, no) for no in sorted(keys)[-MAX_DOWNLOADS:]]
     paths, known = {file.path for file in files}, set(origins)
     found.copies -= paths
-    if receivers := {actor_text(*who) for upload, location, *who in db.execute(
-            "SELECT upload, location, user, link, email, name FROM archived LEFT JOIN sessions ON id = session")
-            if (upload in known if upload else location in paths)}:
-        found.gaps.append(f"the content was sent to {some_of(receivers)} in a ZIP archive that is still in progress, "
-                          "or whose end was not recorded")
+    if receivers := {
+        actor_text(*who)
+        for upload, location, *who in db.execute(
+            "SELECT upload, location, user, link, email, name FROM archived LEFT JOIN sessions ON id = session"
+        )
+        if (upload in known if upload else location in paths)
+    }:
+        found.gaps.append(
+            f"the content was sent to {some_of(receivers)} in a ZIP archive that is still in progress, "
+            "or whose end was not recorded"
+        )
     return found
 
 
@@ -101,9 +142,16 @@ def _uploads(db: sqlite3.Connection, places: Places, file: Item) -> set[int]:
     """Returns the uploads that have brought this content to the file's path. 0 stands for an unknown origin."""
     if (place := places.with_digest(file.path, file.digest, is_gone=not file.inode)) is None:
         return {0}
-    return {place.upload, *(upload for upload, in db.execute(
-        "SELECT upload FROM places WHERE directory = ? AND name = ? AND mark = ? AND mark != 0 AND ?",
-        (place.directory, place.name, place.mark, file.size > 0)))}
+    return {
+        place.upload,
+        *(
+            upload
+            for (upload,) in db.execute(
+                "SELECT upload FROM places WHERE directory = ? AND name = ? AND mark = ? AND mark != 0 AND ?",
+                (place.directory, place.name, place.mark, file.size > 0),
+            )
+        ),
+    }
 
 
 def _without_upload(db: sqlite3.Connection, files: Sequence[Item], first: int) -> Iterator[int]:
@@ -111,7 +159,9 @@ def _without_upload(db: sqlite3.Connection, files: Sequence[Item], first: int) -
     digests = {file.digest for file in files if file.digest and file.size}
     paths = {file.path for file in files if file.digest not in digests}
     for no, location, digest in db.execute(
-            "SELECT no, coalesce(label, '/' || user || path), digest FROM transfers WHERE upload = 0 AND "
-            f"idx >= coalesce((SELECT idx FROM transfers WHERE no = ?), 0) AND {_WAS_OPENED}", (first,)):
+        "SELECT no, coalesce(label, '/' || user || path), digest FROM transfers WHERE upload = 0 AND "
+        f"idx >= coalesce((SELECT idx FROM transfers WHERE no = ?), 0) AND {_WAS_OPENED}",
+        (first,),
+    ):
         if location in paths or hex_of(digest) in digests:
             yield no

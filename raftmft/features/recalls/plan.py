@@ -89,11 +89,17 @@ def _check_source(view: StateView, queries: RecallQueries, source: Location, rec
         raise Refuse(Code.INVALID, f"{shown} is a whole home or folder; give a file or directory in it")
     if source.kind is None:
         queries.check_not_mounted(source)
-        for version, in view.rows(
-                "SELECT version FROM kept LEFT JOIN recalled USING (version) WHERE tree = ? AND path = ? AND "
-                "actor IS NULL ORDER BY at DESC LIMIT 1", source.tree, path_text(source.names)):
-            raise Refuse(Code.NOT_FOUND, f"{shown} is gone, but users may be able to restore it; to prevent that, run "
-                                         f"raftmft file remove with --version {version}")
+        for (version,) in view.rows(
+            "SELECT version FROM kept LEFT JOIN recalled USING (version) WHERE tree = ? AND path = ? AND "
+            "actor IS NULL ORDER BY at DESC LIMIT 1",
+            source.tree,
+            path_text(source.names),
+        ):
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"{shown} is gone, but users may be able to restore it; to prevent that, run "
+                f"raftmft file remove with --version {version}",
+            )
         raise Refuse(Code.NOT_FOUND, f"there is no {shown}; see raftmft file list, or raftmft transfer list --name")
     if source.kind == LINK:
         raise Refuse(Code.INVALID, f"{shown} is a symbolic link; give the file that it points to")
@@ -107,8 +113,11 @@ def _destination(queries: RecallQueries, source: Location, to: str) -> Location:
     if to.endswith("/") or not target.names or (source.kind, target.kind) == (FILE, DIRECTORY):
         target = queries.locate(f"{target.text}/{text_of(source.names[-1])}")
     if f"{target.text}/".startswith(f"{source.text}/") or source.text.startswith(f"{target.text}/"):
-        raise Refuse(Code.INVALID, f"{clipped(source.text)} and {clipped(target.text)} are the same, or one contains "
-                                   "the other; choose another destination")
+        raise Refuse(
+            Code.INVALID,
+            f"{clipped(source.text)} and {clipped(target.text)} are the same, or one contains "
+            "the other; choose another destination",
+        )
     return target
 
 
@@ -117,8 +126,12 @@ def _walk(view: StateView, source: Location, to: str) -> list[Item]:
     for above in items:  # the list grows
         if above.kind != DIRECTORY or len(above.path) > 5 * MAX_PATH_BYTES:  # `_predict` refuses such a path
             continue
-        for name, *row in view.rows(f"SELECT name, {_COLUMNS} FROM dentries CROSS JOIN inodes i ON id = inode WHERE "
-                                    "parent = ? ORDER BY name LIMIT ?", above.inode, MAX_ENTRIES):
+        for name, *row in view.rows(
+            f"SELECT name, {_COLUMNS} FROM dentries CROSS JOIN inodes i ON id = inode WHERE "
+            "parent = ? ORDER BY name LIMIT ?",
+            above.inode,
+            MAX_ENTRIES,
+        ):
             items.append(Item(f"{above.path}/{text_of(name)}", to and f"{above.to}/{text_of(name)}", *row))
         if len(items) > MAX_ENTRIES:
             raise Refuse(Code.LIMIT, f"{clipped(source.text)} has {MAX_ENTRIES:,} entries or more; give parts of it")
@@ -157,6 +170,8 @@ def _predict(view: StateView, queries: RecallQueries, plan: Plan) -> None:
 def explained(path: str, rejection: Rejection) -> Rejection:
     """Adds the path to a refusal. Those of retention are worded for users, and get the administrator's next step."""
     instead = "; to keep a partner from it meanwhile, disable the user or revoke the grant"
-    text = {HELD: f"it is under a legal hold (see raftmft hold list){instead}",
-            WRITTEN: f"it is in its write-once period (see raftmft retention list){instead}"}
+    text = {
+        HELD: f"it is under a legal hold (see raftmft hold list){instead}",
+        WRITTEN: f"it is in its write-once period (see raftmft retention list){instead}",
+    }
     return Rejection(rejection.code, f"{clipped(path)}: {text.get(rejection.text, rejection.text)}")

@@ -20,16 +20,23 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
     known = old.by_key("SELECT version, 1 FROM recalled", level=RELEASE_0_5)
     found: dict[int, set[str]] = {}
     for version, tree, path, ids in new.rows(
-            "SELECT version, tree, path, ids FROM recalled CROSS JOIN kept USING (version)", level=RELEASE_0_5):
+        "SELECT version, tree, path, ids FROM recalled CROSS JOIN kept USING (version)", level=RELEASE_0_5
+    ):
         if version in known:
             continue
-        paths = [path_text(gate.path_of(file)) for file, in policies.rows(
-            "SELECT id FROM inodes WHERE uid = ? AND version = ? AND version > 0 AND nlink > 0", tree, version)]
-        if policies.rows("SELECT 1 FROM kept WHERE version = ? AND +tree = ? AND +path = ? AND ids = ?",
-                         version, tree, path, ids):
+        paths = [
+            path_text(gate.path_of(file))
+            for (file,) in policies.rows(
+                "SELECT id FROM inodes WHERE uid = ? AND version = ? AND version > 0 AND nlink > 0", tree, version
+            )
+        ]
+        if policies.rows(
+            "SELECT 1 FROM kept WHERE version = ? AND +tree = ? AND +path = ? AND ids = ?", version, tree, path, ids
+        ):
             paths.append(f"{path} (version {version})")
         for one in paths:
             found.setdefault(tree, set()).add(policies.path_of(tree) + one)
     for names in found.values():
-        yield Revocation("file", some_of(names), "removed or moved by an administrator",
-                         "run raftmft file remove or file move again")
+        yield Revocation(
+            "file", some_of(names), "removed or moved by an administrator", "run raftmft file remove or file move again"
+        )

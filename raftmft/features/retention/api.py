@@ -28,21 +28,43 @@ from raftmft.node.runtime.state import ReplicatedState
 
 MAX_LISTED = 1000
 DONE = {"done": bool}
-POLICY = {"path": str, **{term: type(off) for term, off in OFF.items()},
-          **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue", "default_trash_s"), int)}
+POLICY = {
+    "path": str,
+    **{term: type(off) for term, off in OFF.items()},
+    **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue", "default_trash_s"), int),
+}
 HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
 REQUEST = {"id": int, "what": str, "by": str, "since": str}
-KEPT = {"version": int, "path": str, "state": str, "index": int, "since": str, "size": int, "digest": str,
-        "replaced": bool, "removed_by": (str, None), "reason": str}
+KEPT = {
+    "version": int,
+    "path": str,
+    "state": str,
+    "index": int,
+    "since": str,
+    "size": int,
+    "digest": str,
+    "replaced": bool,
+    "removed_by": (str, None),
+    "reason": str,
+}
 TREE = Field("path", "text", "/:FOLDER for a shared folder, or /USER for a home", required=True)
 _PATH = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
 POLICY_TERMS = fields_of(RetentionPolicy)
-_PAGE = (_PATH, Field("after", "whole", "only entries after this version"),
-         limit_field("entries", MAX_LISTED, high=MAX_LISTED),
-         Field("contains", "text", "only entries with this text in their path"), *sort_fields(ORDERS))
+_PAGE = (
+    _PATH,
+    Field("after", "whole", "only entries after this version"),
+    limit_field("entries", MAX_LISTED, high=MAX_LISTED),
+    Field("contains", "text", "only entries with this text in their path"),
+    *sort_fields(ORDERS),
+)
 _HAS_TERMS = " OR ".join(f"{term} != {value!r}" for term, value in OFF.items())
-_POLICIES = PagedList("policies", f"(SELECT * FROM policies WHERE holds OR {_HAS_TERMS})", AUTOMATION,
-                      {"kept_bytes": "kept_bytes"}, key="path")
+_POLICIES = PagedList(
+    "policies",
+    f"(SELECT * FROM policies WHERE holds OR {_HAS_TERMS})",
+    AUTOMATION,
+    {"kept_bytes": "kept_bytes"},
+    key="path",
+)
 
 
 class RetentionApi:
@@ -56,41 +78,130 @@ class RetentionApi:
         """Returns the operations."""
         top, holds = f"{V1}/retention", f"{V1}/holds"
         return [
-            Operation("GET", top, "List the retention policies", self._policies, {"policies": [POLICY]},
-                      query=_POLICIES.fields),
-            Operation("PATCH", top, "Create a retention policy or change the given fields; `done` is false if a second "
-                                    "keeper must repeat the request", self._set, DONE, body=(TREE, *POLICY_TERMS)),
-            Operation("DELETE", top, "Remove a retention policy, and delete its former versions and trash",
-                      partial(self._do, partial(c.RetentionSet, **OFF)), DONE, query=(TREE,)),
-            Operation("GET", f"{top}/keepers", "List the keepers, who approve changes under the two-person rule",
-                      self._keepers, {"keepers": [{"name": str, "counts": bool}]}),
-            Operation("PUT", f"{top}/keepers", "Replace the list of keepers; `done` is false if a second keeper must "
-                                               "repeat the request", self._set_keepers, DONE, body=(
-                Field("keepers", "texts", "names of administrators, and admin tokens as token:NAME", required=True),)),
-            Operation("GET", f"{top}/requests", "List the requests that are waiting for a second keeper",
-                      self._requests, {"requests": [REQUEST]}),
-            Operation("DELETE", f"{top}/requests/{{request}}", "Cancel a request that is waiting for a second keeper",
-                      partial(self._do, c.RequestCancel), {}, where=(Field("request", "whole", "the request's id"),)),
+            Operation(
+                "GET",
+                top,
+                "List the retention policies",
+                self._policies,
+                {"policies": [POLICY]},
+                query=_POLICIES.fields,
+            ),
+            Operation(
+                "PATCH",
+                top,
+                "Create a retention policy or change the given fields; `done` is false if a second "
+                "keeper must repeat the request",
+                self._set,
+                DONE,
+                body=(TREE, *POLICY_TERMS),
+            ),
+            Operation(
+                "DELETE",
+                top,
+                "Remove a retention policy, and delete its former versions and trash",
+                partial(self._do, partial(c.RetentionSet, **OFF)),
+                DONE,
+                query=(TREE,),
+            ),
+            Operation(
+                "GET",
+                f"{top}/keepers",
+                "List the keepers, who approve changes under the two-person rule",
+                self._keepers,
+                {"keepers": [{"name": str, "counts": bool}]},
+            ),
+            Operation(
+                "PUT",
+                f"{top}/keepers",
+                "Replace the list of keepers; `done` is false if a second keeper must repeat the request",
+                self._set_keepers,
+                DONE,
+                body=(
+                    Field("keepers", "texts", "names of administrators, and admin tokens as token:NAME", required=True),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{top}/requests",
+                "List the requests that are waiting for a second keeper",
+                self._requests,
+                {"requests": [REQUEST]},
+            ),
+            Operation(
+                "DELETE",
+                f"{top}/requests/{{request}}",
+                "Cancel a request that is waiting for a second keeper",
+                partial(self._do, c.RequestCancel),
+                {},
+                where=(Field("request", "whole", "the request's id"),),
+            ),
             Operation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
-            Operation("POST", holds, "Place a legal hold on a path", partial(self._do, c.HoldAdd), {}, body=(
-                Field("name", "text", "the new legal hold's name", required=True), _PATH,
-                Field("reason", "text", "the reason for the hold", most=256))),
-            Operation("DELETE", f"{holds}/{{name}}", "Release a legal hold; `done` is false until two keepers have "
-                                                     "made this request", partial(self._do, c.HoldRelease), DONE),
-            Operation("GET", f"{V1}/versions", "List the retained versions of a file", partial(self._kept, "versions"),
-                      {"versions": [KEPT]}, query=_PAGE),
-            Operation("DELETE", f"{V1}/versions/{{version}}", "Give up a version or trash entry whose content is lost",
-                      self._drop, {"path": str}, where=(Field("version", "whole", "the version"),)),
-            Operation("GET", f"{V1}/impact/file-drop",
-                      "Preview the effects of `raftmft file drop`, without changing anything", self._preview_drop,
-                      SHAPE, ADMIN, query=(Field("version", "whole", "the version", required=True),)),
-            Operation("GET", f"{V1}/trash", "List the files in the trash at and below a path",
-                      partial(self._kept, "trash"), {"trash": [KEPT]}, query=_PAGE),
-            Operation("POST", f"{V1}/file/restore", "Restore a former version, or a file from the trash",
-                      self._restore, {"path": str, "version": int}, OPERATOR, body=(
-                          _PATH, Field("version", "whole", "the version; default: the one deleted or replaced last"),
-                          Field("to", "text", "restore to this path instead of the original one"),
-                          Field("overwrite", "flag", "replace a file that exists at the destination"))),
+            Operation(
+                "POST",
+                holds,
+                "Place a legal hold on a path",
+                partial(self._do, c.HoldAdd),
+                {},
+                body=(
+                    Field("name", "text", "the new legal hold's name", required=True),
+                    _PATH,
+                    Field("reason", "text", "the reason for the hold", most=256),
+                ),
+            ),
+            Operation(
+                "DELETE",
+                f"{holds}/{{name}}",
+                "Release a legal hold; `done` is false until two keepers have made this request",
+                partial(self._do, c.HoldRelease),
+                DONE,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/versions",
+                "List the retained versions of a file",
+                partial(self._kept, "versions"),
+                {"versions": [KEPT]},
+                query=_PAGE,
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/versions/{{version}}",
+                "Give up a version or trash entry whose content is lost",
+                self._drop,
+                {"path": str},
+                where=(Field("version", "whole", "the version"),),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/impact/file-drop",
+                "Preview the effects of `raftmft file drop`, without changing anything",
+                self._preview_drop,
+                SHAPE,
+                ADMIN,
+                query=(Field("version", "whole", "the version", required=True),),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/trash",
+                "List the files in the trash at and below a path",
+                partial(self._kept, "trash"),
+                {"trash": [KEPT]},
+                query=_PAGE,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/file/restore",
+                "Restore a former version, or a file from the trash",
+                self._restore,
+                {"path": str, "version": int},
+                OPERATOR,
+                body=(
+                    _PATH,
+                    Field("version", "whole", "the version; default: the one deleted or replaced last"),
+                    Field("to", "text", "restore to this path instead of the original one"),
+                    Field("overwrite", "flag", "replace a file that exists at the destination"),
+                ),
+            ),
         ]
 
     async def _do(self, command: Any, call: Call) -> Any:
@@ -119,8 +230,10 @@ class RetentionApi:
             await self._presence.require(content, f"version {version}")
         except ContentLost:
             return content
-        raise Rejected(Code.CONFLICT, f"version {version} is not lost, so only its retention policy removes it; see "
-                                      "raftmft file list --damaged")
+        raise Rejected(
+            Code.CONFLICT,
+            f"version {version} is not lost, so only its retention policy removes it; see raftmft file list --damaged",
+        )
 
     async def _set(self, call: Call) -> Any:
         if not call.body.keys() & OFF.keys():
@@ -150,22 +263,42 @@ class RetentionApi:
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
         query: dict[str, Any] = {"after": 0, "limit": MAX_LISTED, **call.query}
-        found = await read_view(self._path, lambda view: view.retention.trash_store.kept(
-            query.pop("path"), trash=what == "trash", **query))
+        found = await read_view(
+            self._path, lambda view: view.retention.trash_store.kept(query.pop("path"), trash=what == "trash", **query)
+        )
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
-        return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],
-                        "state": "version" if row["file"] else "trash", "since": iso(row["time_ms"])} for row in found]}
+        return {
+            what: [
+                {
+                    **{key: row[key] for key in KEPT if key in row},
+                    "index": row["at"],
+                    "state": "version" if row["file"] else "trash",
+                    "since": iso(row["time_ms"]),
+                }
+                for row in found
+            ]
+        }
 
 
 def _policies(paths: list[str], view: StateView) -> list[dict[str, Any]]:
-    rows = view.policies.rows("SELECT * FROM policies WHERE path IN (SELECT value FROM json_each(?))",
-                              json.dumps(paths))
+    rows = view.policies.rows(
+        "SELECT * FROM policies WHERE path IN (SELECT value FROM json_each(?))", json.dumps(paths)
+    )
     policies = {one.path: one for one in (Policy(*row) for row in rows)}
     overdue = view.retention.overdue()
-    return [{"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
-             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0), "default_trash_s": one.default_trash_s}
-            for one in filter(None, map(policies.get, paths))]
+    return [
+        {
+            "path": one.path,
+            **one.terms,
+            "holds": one.holds,
+            "kept_files": one.kept_files,
+            "kept_bytes": one.kept_bytes,
+            "overdue": overdue.get(one.tree, 0),
+            "default_trash_s": one.default_trash_s,
+        }
+        for one in filter(None, map(policies.get, paths))
+    ]
 
 
 def _dated(shape: dict[str, Any], rows: list[Any]) -> list[dict[str, Any]]:

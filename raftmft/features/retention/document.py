@@ -43,11 +43,15 @@ def plan_all(plan: Plan, listed: dict[str, Fields]) -> None:
 
 def _plan_policy(plan: Plan, path: str, before: Fields, terms: Fields) -> None:
     if terms["write_once_s"] < before["write_once_s"]:
-        raise ValueError(f"only two keepers can shorten or end write-once; have both run raftmft retention set {path} "
-                         f"--write-once {period_text(terms['write_once_s'])} first")
+        raise ValueError(
+            f"only two keepers can shorten or end write-once; have both run raftmft retention set {path} "
+            f"--write-once {period_text(terms['write_once_s'])} first"
+        )
     if terms["write_once_s"] > before["write_once_s"] and sum(plan.stored.keepers.values()) < LEAST_KEEPERS:
-        raise ValueError("write-once needs two keepers on this cluster, so nothing was applied; name them with raftmft "
-                         "retention keepers NAME NAME, and apply again")
+        raise ValueError(
+            "write-once needs two keepers on this cluster, so nothing was applied; name them with raftmft "
+            "retention keepers NAME NAME, and apply again"
+        )
     command = RetentionSet(path, **terms, actor=plan.actor)
     kind, name = _owner(path)
     is_new_home = kind == USER and not plan.stored.catalog.has(kind, name)

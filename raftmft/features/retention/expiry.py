@@ -81,8 +81,11 @@ class TreeSchedule:
             del self._times_s[tree]
         self._times_s |= {tree: now_s + wait_ms / 1000 for tree, wait_ms in value["waits"]}
         next_s = min(self._next_survey_s, min(self._times_s.values(), default=now_s))
-        return {"due": [tree for tree, wait_ms in value["waits"] if not wait_ms], "full": value["full"],
-                "wait_ms": 1000 * max(0, next_s - now_s)}
+        return {
+            "due": [tree for tree, wait_ms in value["waits"] if not wait_ms],
+            "full": value["full"],
+            "wait_ms": 1000 * max(0, next_s - now_s),
+        }
 
 
 class RetentionDuty:

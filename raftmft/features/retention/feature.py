@@ -25,27 +25,40 @@ from raftmft.node.runtime.tasks import Task
 class RetentionFeature(Feature):
     """server/documents/planning.py plans the policies together with the accounts that they protect."""
 
-    sections = {"retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER",
-                                     document.export_policies, needs_admin=True)}
+    sections = {
+        "retention": Section(
+            RetentionPolicy, "retention policies, by /:FOLDER or /USER", document.export_policies, needs_admin=True
+        )
+    }
     exported_tables = ("policies",)
     omissions = (
-        Omission("keepers", "keepers", "SELECT name FROM keepers",
-                 "name them with raftmft retention keepers before you apply a write-once policy", AUTOMATION),
-        Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", AUTOMATION))
+        Omission(
+            "keepers",
+            "keepers",
+            "SELECT name FROM keepers",
+            "name them with raftmft retention keepers before you apply a write-once policy",
+            AUTOMATION,
+        ),
+        Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", AUTOMATION),
+    )
     forms = {"retention": RetentionPolicy}
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self.restores = FileRestores(Services(self._machine, node.epoch, node.presence, node.inspector,
-                                              node.data_dir.state.parent))
+        self.restores = FileRestores(
+            Services(self._machine, node.epoch, node.presence, node.inspector, node.data_dir.state.parent)
+        )
 
     def tasks(self) -> list[Task]:
         return [*RetentionDuty(self._node.state, self._node.epoch).tasks(), Task("file-restores", self.restores.run)]
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*RetentionApi(node.state, node.epoch, node.presence).operations(),
-                *FileRestoresApi(self.restores).operations(), *RetentionPreviews(node.state, node.epoch).operations()]
+        return [
+            *RetentionApi(node.state, node.epoch, node.presence).operations(),
+            *FileRestoresApi(self.restores).operations(),
+            *RetentionPreviews(node.state, node.epoch).operations(),
+        ]
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:

@@ -34,16 +34,22 @@ def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact
     """Previews setting or removing a policy. The caller has checked its paths."""
     expected = forecast(view.db, command, now_ms)
     impact = Impact(lines=_terms_in_words(command))
-    impact.count("archived_files" if expected.is_archived else "files",
-                 Amount(expected.expiring_files, expected.expiring_bytes))
+    impact.count(
+        "archived_files" if expected.is_archived else "files", Amount(expected.expiring_files, expected.expiring_bytes)
+    )
     impact.count("trash_and_versions", Amount(expected.purged_files, expected.purged_bytes))
     if command.expire_s and not expected.expiring_files:
         impact.lines.append("0 files will expire immediately.")
     if not command.trash_s:
-        impact.lines += [f"The default trash keeps deleted and expired files {_for(period_s)}." for period_s, in
-                         view.rows("SELECT default_trash_s FROM policies WHERE path = ? AND default_trash_s AND NOT "
-                                   "coalesce(?, trash_s)", f"/{command.path.strip('/')}", command.trash_s,
-                                   level=RELEASE_0_5)]
+        impact.lines += [
+            f"The default trash keeps deleted and expired files {_for(period_s)}."
+            for (period_s,) in view.rows(
+                "SELECT default_trash_s FROM policies WHERE path = ? AND default_trash_s AND NOT coalesce(?, trash_s)",
+                f"/{command.path.strip('/')}",
+                command.trash_s,
+                level=RELEASE_0_5,
+            )
+        ]
     impact.lines += [f"{line}." for line in expected.lines()]
     if command.expire_s:
         impact.lines += MessageStore(view.context).remaining_in(command.path)
@@ -61,15 +67,25 @@ def hold_release(view: StateView, name: str, now_ms: int, audit_period_s: int = 
     clock_ms = _clock_ms(view, now_ms)
     impact = Impact(lines=[f"Once two keepers have released the hold, it no longer protects {path}."])
     if policy.life_ms:
-        due = Amount(*view.rows(_RELEASED_AND_DUE, hold, tree, policy.offset_ms, clock_ms - policy.life_ms,
-                                view.policies.storage_of(tree))[0])
+        due = Amount(
+            *view.rows(
+                _RELEASED_AND_DUE,
+                hold,
+                tree,
+                policy.offset_ms,
+                clock_ms - policy.life_ms,
+                view.policies.storage_of(tree),
+            )[0]
+        )
         if policy.archive:
             impact.count("archived_files", due)
             impact.lines.append(f"The policy then immediately moves {due.text('files')} to {policy.archive}.")
         else:
             impact.count("files", due)
-            impact.lines.append(f"The policy then immediately deletes {due.text('files')}."
-                                + (f" {_what_is_kept(policy)}" if due.number else ""))
+            impact.lines.append(
+                f"The policy then immediately deletes {due.text('files')}."
+                + (f" {_what_is_kept(policy)}" if due.number else "")
+            )
     deferred = view.total("sendings WHERE uid = ? AND deleting != ''", tree, level=RELEASE_0_5)
     impact.lose("sendings", deferred, "Unless they are still protected, deletes the files of")
     if policy.holds == 1:  # any hold stops all purging in its tree
@@ -85,7 +101,7 @@ def overwriting_restore(machine: Machine, target: str) -> Impact:
     inode = machine.retention.trash_store.inode_at(tree, names)
     policy = machine.retention.policies.get(tree.uid)
     impact = Impact()
-    for size, in machine.catalog.rows("SELECT size FROM inodes WHERE id = ? AND version > 0", inode):
+    for (size,) in machine.catalog.rows("SELECT size FROM inodes WHERE id = ? AND version > 0", inode):
         impact.lose("files", Amount(1, size), "Replaces")
         impact.lines.append(_what_is_kept(policy))
     return impact
@@ -102,8 +118,13 @@ def _add_due_evidence(impact: Impact, view: StateView, now_ms: int, released_hol
         return
     bodies_due_ms, records_due_ms = cutoffs_ms(view.context.options, _clock_ms(view, now_ms))
     held_trees = "(SELECT tree FROM holds WHERE id IS NOT ?)"
-    bodies = view.total("as2_contents JOIN as2_messages AS record ON record.id = message WHERE record.clock_ms <= ? "
-                        f"AND tree NOT IN {held_trees}", bodies_due_ms, released_hold, size="size")
+    bodies = view.total(
+        "as2_contents JOIN as2_messages AS record ON record.id = message WHERE record.clock_ms <= ? "
+        f"AND tree NOT IN {held_trees}",
+        bodies_due_ms,
+        released_hold,
+        size="size",
+    )
     records = view.total(f"as2_messages WHERE clock_ms <= ? AND NOT EXISTS {held_trees}", records_due_ms, released_hold)
     impact.lose("as2_contents", bodies, "Retention deletes the content that is kept as evidence of")
     impact.lose("as2_messages", records, "Retention deletes the records, signatures and receipts of")
@@ -120,17 +141,29 @@ def _what_is_kept(policy: Policy | None) -> str:
 def _purged(view: StateView, policy: Policy, clock_ms: int) -> Amount:
     """The trash that is overdue, and the oldest trash beyond the policy's size limit."""
     excess = policy.kept_bytes - policy.limit_bytes if policy.limit_bytes else 0
-    return view.total("(SELECT size, gone_ms, sum(size) OVER (ORDER BY gone_ms, version) - size AS older FROM kept "
-                      "WHERE tree = ? AND file = 0 AND gone_ms <= ?) WHERE older < ? OR gone_ms <= ? - "
-                      "max(?, (gone_ms <= ?) * ?)", policy.tree, clock_ms, excess, clock_ms, policy.trash_ms,
-                      policy.former_until_ms, 1000 * policy.former_trash_s, size="size")
+    return view.total(
+        "(SELECT size, gone_ms, sum(size) OVER (ORDER BY gone_ms, version) - size AS older FROM kept "
+        "WHERE tree = ? AND file = 0 AND gone_ms <= ?) WHERE older < ? OR gone_ms <= ? - "
+        "max(?, (gone_ms <= ?) * ?)",
+        policy.tree,
+        clock_ms,
+        excess,
+        clock_ms,
+        policy.trash_ms,
+        policy.former_until_ms,
+        1000 * policy.former_trash_s,
+        size="size",
+    )
 
 
 def _terms_in_words(command: RetentionSet) -> list[str]:
     lines = []
     if command.expire_s:
-        fate = "expire" if command.archive is None else (
-            f"are moved to {command.archive}" if command.archive else "are deleted")
+        fate = (
+            "expire"
+            if command.archive is None
+            else (f"are moved to {command.archive}" if command.archive else "are deleted")
+        )
         lines.append(f"Files {fate} {duration_text(command.expire_s)} after they were published.")
         if command.expire_s < 3600 and command.expire_s % 60 == 0:
             lines.append(f"The unit m means minutes. For months, write {command.expire_s // 60}mo.")
@@ -155,18 +188,23 @@ def add_resumed_expiry(impact: Impact, view: StateView, now_ms: int) -> None:
     for policy in view.policies.all():
         due = forecast(view.db, RetentionSet(policy.path), now_ms)
         for kind, number, size in (
-                ("archived_files" if due.is_archived else "files", due.expiring_files, due.expiring_bytes),
-                ("trash_and_versions", due.purged_files, due.purged_bytes)):
+            ("archived_files" if due.is_archived else "files", due.expiring_files, due.expiring_bytes),
+            ("trash_and_versions", due.purged_files, due.purged_bytes),
+        ):
             totals[kind] = Amount(totals[kind].number + number, totals[kind].size + size)
         if due.expiring_files:
             files = Amount(due.expiring_files, due.expiring_bytes).text("files")
             impact.lines.append(f"Retention {'archives' if due.is_archived else 'deletes'} {files} in {policy.path}.")
         if due.purged_files:
-            impact.lines.append(f"Retention purges {Amount(due.purged_files, due.purged_bytes).text('files')} from the "
-                                f"trash and the versions of {policy.path}.")
+            impact.lines.append(
+                f"Retention purges {Amount(due.purged_files, due.purged_bytes).text('files')} from the "
+                f"trash and the versions of {policy.path}."
+            )
     for kind, amount in totals.items():
         impact.count(kind, amount)
     _add_due_evidence(impact, view, now_ms)
     if MessageStore(view.context).exist() or any(policy.life_ms or policy.trash_ms for policy in view.policies.all()):
-        impact.warnings.append("Retention continues with the policies and legal holds of the backup. First repeat any "
-                               "that were added or extended since.")
+        impact.warnings.append(
+            "Retention continues with the policies and legal holds of the backup. First repeat any "
+            "that were added or extended since."
+        )

@@ -21,19 +21,25 @@ class RetentionPolicy(Resource):
     unknown: ClassVar[str] = "a retention policy has no field"
 
     expire_s: Annotated[Period, Form(option="--delete-after {}")] = Field(
-        OFF["expire_s"], description="seconds after publishing at which a file expires; 0 means never")
+        OFF["expire_s"], description="seconds after publishing at which a file expires; 0 means never"
+    )
     archive: Annotated[values.Line, picker("archives", "--to {}")] = Field(
-        OFF["archive"], description="the /:FOLDER to which expired files are moved; if it is empty, they are deleted")
+        OFF["archive"], description="the /:FOLDER to which expired files are moved; if it is empty, they are deleted"
+    )
     versions: Annotated[int, Field(ge=0, le=MAX_VERSIONS), values.READ_WHOLE] = Field(
-        OFF["versions"], description="the number of former versions that are kept of each file")
+        OFF["versions"], description="the number of former versions that are kept of each file"
+    )
     trash_s: Annotated[Period, Form(option="--trash {}")] = Field(
-        OFF["trash_s"], description="seconds for which deleted or replaced files are kept; 0 means no trash")
+        OFF["trash_s"], description="seconds for which deleted or replaced files are kept; 0 means no trash"
+    )
     max_kept_bytes: Annotated[values.Size, Form(option="--max-kept {}")] = Field(
         OFF["max_kept_bytes"],
-        description="the size of trash and versions above which trash is purged early; 0 means no limit")
+        description="the size of trash and versions above which trash is purged early; 0 means no limit",
+    )
     write_once_s: Annotated[Period, Form(option="--write-once {}")] = Field(
         OFF["write_once_s"],
-        description="seconds for which a published file cannot be changed or deleted; shortening it needs two keepers")
+        description="seconds for which a published file cannot be changed or deleted; shortening it needs two keepers",
+    )
 
 
 def tree_of(path: str) -> str:

@@ -25,10 +25,14 @@ class RetentionPreviews(Previews):
             self._route("retention set", ADMIN, partial(self._retention_set, {}), TREE, *POLICY_TERMS),
             self._route("retention remove", ADMIN, partial(self._retention_set, OFF), TREE),
             self._route("hold release", ADMIN, self._hold_release, name_field("legal hold")),
-            self._route("file restore", OPERATOR, self._restore,
-                        Field("path", "text", "the file's path", required=True),
-                        Field("to", "text", "restore to this path instead of the original one"),
-                        Field("overwrite", "flag", "preview the command with --overwrite")),
+            self._route(
+                "file restore",
+                OPERATOR,
+                self._restore,
+                Field("path", "text", "the file's path", required=True),
+                Field("to", "text", "restore to this path instead of the original one"),
+                Field("overwrite", "flag", "preview the command with --overwrite"),
+            ),
         ]
 
     async def _retention_set(self, terms: dict[str, Any], call: Call) -> Impact:
@@ -42,8 +46,9 @@ class RetentionPreviews(Previews):
 
     async def _hold_release(self, call: Call) -> Impact:
         await self._epoch.barrier(timed=True)
-        return await self._scan(impact.hold_release, call.query["name"], self._machine.now_ms,
-                                self._machine.audit_expiry.period_s)
+        return await self._scan(
+            impact.hold_release, call.query["name"], self._machine.now_ms, self._machine.audit_expiry.period_s
+        )
 
     async def _restore(self, call: Call) -> Impact:
         if not call.query.get("overwrite"):

@@ -22,8 +22,7 @@ async def checked_restore(machine: Machine, presence: Presence, command: FileRes
     version = await _version_to_restore(machine, command)
     if version is None:
         return command
-    await presence.require(machine.browser.kept_content(version),
-                                 f"version {version} of {command.path}")
+    await presence.require(machine.browser.kept_content(version), f"version {version} of {command.path}")
     return replace(command, version=version)
 
 
@@ -33,7 +32,8 @@ async def _version_to_restore(machine: Machine, command: FileRestore) -> int | N
     while page := machine.retention.trash_store.kept(command.path, trash=False, after=after, limit=MAX_CANDIDATES):
         if isinstance(page, Rejection):
             return None
-        candidates += [(row["at"], row["version"]) async for row in Walk().over(page)
-                       if command.version in (0, row["version"])]
+        candidates += [
+            (row["at"], row["version"]) async for row in Walk().over(page) if command.version in (0, row["version"])
+        ]
         after = page[-1]["version"]
     return max(candidates)[1] if candidates else None

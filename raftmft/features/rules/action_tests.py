@@ -45,8 +45,15 @@ MAX_TEST_S = 60
 MAX_ANSWER_CHARS = 500
 SAMPLE = b"This is a test by raftmft. No file was transferred.\n"
 _NAME, _USER = "raftmft-test.txt", "raftmft-test"
-SAMPLE_FACTS = {"user": _USER, "name": _NAME, "path": f"/{_NAME}", "file": f"/{_USER}/{_NAME}", "size": len(SAMPLE),
-                "digest": blake3(SAMPLE).hexdigest(), "detail": SAMPLE.decode().strip()}
+SAMPLE_FACTS = {
+    "user": _USER,
+    "name": _NAME,
+    "path": f"/{_NAME}",
+    "file": f"/{_USER}/{_NAME}",
+    "size": len(SAMPLE),
+    "digest": blake3(SAMPLE).hexdigest(),
+    "detail": SAMPLE.decode().strip(),
+}
 
 
 class Busy(Exception):
@@ -65,14 +72,23 @@ class Result:
 class ActionTester:
     """Runs the tests of one member."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings,
-                 transfers: Transfers | None = None, *, max_test_s: float = MAX_TEST_S) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        vault: Sealer,
+        settings: Settings,
+        transfers: Transfers | None = None,
+        *,
+        max_test_s: float = MAX_TEST_S,
+    ) -> None:
         self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
         self.max_test_s = max_test_s
         self._transfers, self._running = transfers, 0
 
-    async def test(self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *,
-                   inspects: bool) -> Result:
+    async def test(
+        self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *, inspects: bool
+    ) -> Result:
         """Records the test in the audit log, and runs it. `stored` has the actions whose secrets the step may keep.
 
         Raises ValueError if the test is refused, Busy, or RaftmftError if it cannot be recorded.
@@ -92,8 +108,9 @@ class ActionTester:
             result = await self._run(kind, options, job, inspects)
         finally:
             self._running -= 1
-        return Result(result.ok, clipped(result.text.encode(errors="replace").decode(), MAX_ANSWER_CHARS),
-                      result.host_key)
+        return Result(
+            result.ok, clipped(result.text.encode(errors="replace").decode(), MAX_ANSWER_CHARS), result.host_key
+        )
 
     def _check_member(self) -> None:
         settings, name = self._machine.settings, self._settings.name
@@ -106,8 +123,11 @@ class ActionTester:
 
     def _opened(self, step: Mapping[str, Any], stored: Sequence[Spec], inspects: bool) -> tuple[str, Kind, Options]:
         given = step.get("options")
-        if step.get("kind") == "push" and isinstance(given, dict) and not (
-                given.get("host_key") or given.get("connection")):
+        if (
+            step.get("kind") == "push"
+            and isinstance(given, dict)
+            and not (given.get("host_key") or given.get("connection"))
+        ):
             # Credentials are sent only to a pinned host, so this test needs none.
             server = {option: given[option] for option in ("server", "ssh_rsa", "timeout") if option in given}
             step = {"kind": "push", "options": {**server, "host_key": push.NO_PIN, "user": _USER, "password": "none"}}
@@ -147,11 +167,22 @@ class ActionTester:
     def _job(self, rule: str) -> Job:
         machine = self._machine
         key = f"{machine.settings.cluster_id[:12]}-test-{secrets.token_hex(8)}"
-        facts = placeholder_values(machine, rule or TEST_EVENT, {
-            **SAMPLE_FACTS, "event": TEST_EVENT, "key": key, "index": machine.applied, "time": now_ms()})
-        return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, read_sample, _no_write,
-                   transfers=self._transfers, mailer=Mailer(machine, self._vault, self._settings, self._epoch),
-                   endpoint=partial(endpoints.endpoint_of, machine=machine, vault=self._vault, settings=self._settings))
+        facts = placeholder_values(
+            machine,
+            rule or TEST_EVENT,
+            {**SAMPLE_FACTS, "event": TEST_EVENT, "key": key, "index": machine.applied, "time": now_ms()},
+        )
+        return Job(
+            key,
+            {**facts, "member": self._settings.name},
+            machine,
+            self._settings,
+            read_sample,
+            _no_write,
+            transfers=self._transfers,
+            mailer=Mailer(machine, self._vault, self._settings, self._epoch),
+            endpoint=partial(endpoints.endpoint_of, machine=machine, vault=self._vault, settings=self._settings),
+        )
 
 
 async def read_sample() -> AsyncGenerator[bytes, None]:

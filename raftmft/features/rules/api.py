@@ -57,23 +57,49 @@ STEPS = Field("steps", "objects", f"instead of actions: the actions in structure
 FAILURE_STEPS = Field("failure_steps", "objects", "instead of on_failure: like steps, and numbered after them")
 VERSION = Field("version", "whole", "refuse the change unless the rule still has this version", low=1)
 BODY = (*fields_of(model.Rule), SECRETS, STEPS, FAILURE_STEPS)
-RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
-        "inputs": [str], "warnings": [str], "problems": [str], "next_run": (str, None),
-        "steps": [steps.SHAPE], "failure_steps": [steps.SHAPE], "version": int, **dict.fromkeys(COUNTS, int)}
+RULE = {
+    "name": str,
+    **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
+    "inputs": [str],
+    "warnings": [str],
+    "problems": [str],
+    "next_run": (str, None),
+    "steps": [steps.SHAPE],
+    "failure_steps": [steps.SHAPE],
+    "version": int,
+    **dict.fromkeys(COUNTS, int),
+}
 _SET = {"warnings": [str]}
-_CHECKED = {"errors": [{"step": int, "field": str, "text": str}], "warnings": [str], "next_run": (str, None),
-            "command": str}
+_CHECKED = {
+    "errors": [{"step": int, "field": str, "text": str}],
+    "warnings": [str],
+    "next_run": (str, None),
+    "command": str,
+}
 _TESTED = {"ok": bool, "text": str, "host_key": str, "member": str}
-_LIST = PagedList("rules", "rules", AUTOMATION, of_user=rules_of,
-                  orders={"state": f"NOT (failed OR {IS_TROUBLED})", **{count: count for count in COUNTS}})
+_LIST = PagedList(
+    "rules",
+    "rules",
+    AUTOMATION,
+    of_user=rules_of,
+    orders={"state": f"NOT (failed OR {IS_TROUBLED})", **{count: count for count in COUNTS}},
+)
 
 
 class RulesApi:
     """The operations behind `raftmft rule`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader,
-                 settings: Settings | None = None, transfers: Transfers | None = None,
-                 features: FeatureKinds = (), troubled: Callable[[], Collection[str]] = tuple) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        vault: Vault,
+        reader: AuditReader,
+        settings: Settings | None = None,
+        transfers: Transfers | None = None,
+        features: FeatureKinds = (),
+        troubled: Callable[[], Collection[str]] = tuple,
+    ) -> None:
         self._troubled = troubled
         self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
         self._settings, self._features = settings, features
@@ -84,29 +110,81 @@ class RulesApi:
         every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
         return [
             Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR, query=_LIST.fields),
-            Operation("POST", every, "Add a rule", self._set, _SET,
-                      body=(Field("name", "text", "the new rule's name", required=True), *BODY)),
+            Operation(
+                "POST",
+                every,
+                "Add a rule",
+                self._set,
+                _SET,
+                body=(Field("name", "text", "the new rule's name", required=True), *BODY),
+            ),
             Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
-            Operation("PATCH", one, "Change the given fields of a rule; waiting events keep their original actions",
-                      self._set, _SET, body=(*BODY, VERSION)),
+            Operation(
+                "PATCH",
+                one,
+                "Change the given fields of a rule; waiting events keep their original actions",
+                self._set,
+                _SET,
+                body=(*BODY, VERSION),
+            ),
             Operation("DELETE", one, "Remove a rule", self._remove, {}),
-            Operation("GET", f"{one}/test",
-                      "Show what a rule would do for an audit record or event, without running its actions", self._test,
-                      {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str],
-                                  "on_failure": [str], "batch": str}]}, OPERATOR, query=(
-                          Field("index", "whole", "the index of the audit records to test with", low=1),
-                          Field("event", "whole", "instead of index: the id of an event to test with", low=1))),
-            Operation("GET", f"{V1}/rule-schema", "Describe the triggers, the kinds of action and the placeholders",
-                      self._schema, schema.SHAPE, OPERATOR),
-            Operation("POST", f"{V1}/rule-check", "Check a new rule, or a change of a rule, without saving it",
-                      self._check, _CHECKED, body=(
-                          Field("name", "text", "the rule's name"), Field("new", "flag", "whether the rule is new"),
-                          *fields_of(model.Rule, tuple(specs.ACTION_LISTS)), STEPS, FAILURE_STEPS)),
-            Operation("POST", f"{V1}/action-test", "Test one action by contacting its receiver from this member",
-                      self._contact, _TESTED, body=(
-                          Field("step", "object", f"the action, {_STEP}", required=True),
-                          Field("rule", "text", "the rule that the action is for, which need not exist yet"),
-                          Field("inspect", "flag", "whether that rule's trigger is inspect"))),
+            Operation(
+                "GET",
+                f"{one}/test",
+                "Show what a rule would do for an audit record or event, without running its actions",
+                self._test,
+                {
+                    "tests": [
+                        {
+                            "facts": None,
+                            "unmet": str,
+                            "actions": [str],
+                            "inputs": [str],
+                            "on_failure": [str],
+                            "batch": str,
+                        }
+                    ]
+                },
+                OPERATOR,
+                query=(
+                    Field("index", "whole", "the index of the audit records to test with", low=1),
+                    Field("event", "whole", "instead of index: the id of an event to test with", low=1),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/rule-schema",
+                "Describe the triggers, the kinds of action and the placeholders",
+                self._schema,
+                schema.SHAPE,
+                OPERATOR,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/rule-check",
+                "Check a new rule, or a change of a rule, without saving it",
+                self._check,
+                _CHECKED,
+                body=(
+                    Field("name", "text", "the rule's name"),
+                    Field("new", "flag", "whether the rule is new"),
+                    *fields_of(model.Rule, tuple(specs.ACTION_LISTS)),
+                    STEPS,
+                    FAILURE_STEPS,
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/action-test",
+                "Test one action by contacting its receiver from this member",
+                self._contact,
+                _TESTED,
+                body=(
+                    Field("step", "object", f"the action, {_STEP}", required=True),
+                    Field("rule", "text", "the rule that the action is for, which need not exist yet"),
+                    Field("inspect", "flag", "whether that rule's trigger is inspect"),
+                ),
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -136,8 +214,9 @@ class RulesApi:
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), revision, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
         problems += await self._warnings_of_others(rule.name, spec)
-        return {"warnings": [*problems, *specs.warnings_of(spec, self._vault),
-                             *self._checker().warnings(rule.name, spec)]}
+        return {
+            "warnings": [*problems, *specs.warnings_of(spec, self._vault), *self._checker().warnings(rule.name, spec)]
+        }
 
     async def _changed(self, rule: Rule, body: dict[str, Any]) -> specs.Spec:
         level = self._machine.settings.level
@@ -179,21 +258,31 @@ class RulesApi:
         if not is_new and rule is None:
             raise Rejected(Code.NOT_FOUND, missing("rule", name))
         if is_new and (rule or user_name_problem(name)):
-            errors.insert(0, Invalid(f"the rule {name} exists already" if rule else f"a rule's name has {NAME_RULE}",
-                                     "name"))
+            errors.insert(
+                0, Invalid(f"the rule {name} exists already" if rule else f"a rule's name has {NAME_RULE}", "name")
+            )
         before, sealer = rule.spec if rule and not is_new else {}, drafts.DryRunSealer(self._vault)
         draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
         for numbered in drafts.numbered_steps(before, call.body).values():
             errors += self._missing_connections(numbered)
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
         due = schedule and schedules.run_after(schedule, now_ms())
-        warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
-                                                  *specs.warnings_of(draft.spec, sealer),
-                                                  *self._checker().warnings(name, draft.spec)]
+        warnings = (
+            []
+            if draft.spec is None
+            else [
+                *self._checker().diagnose(draft.spec).problems,
+                *specs.warnings_of(draft.spec, sealer),
+                *self._checker().warnings(name, draft.spec),
+            ]
+        )
         warnings += await self._warnings_of_others(name, draft.spec) if draft.spec else []
-        return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
-                "warnings": warnings, "next_run": iso_or_none(due),
-                "command": drafts.command_of(name, draft, is_new=is_new)}
+        return {
+            "errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
+            "warnings": warnings,
+            "next_run": iso_or_none(due),
+            "command": drafts.command_of(name, draft, is_new=is_new),
+        }
 
     async def _contact(self, call: Call) -> Any:
         assert self._tester is not None and self._settings is not None
@@ -201,8 +290,9 @@ class RulesApi:
         name = composed(call.body.get("rule", ""))
         stored = all_actions(rule.spec) if (rule := self._machine.rules.all.get(name)) else []
         try:
-            result = await self._tester.test(call.body["step"], name, stored, call.actor,
-                                             inspects=call.body.get("inspect", False))
+            result = await self._tester.test(
+                call.body["step"], name, stored, call.actor, inspects=call.body.get("inspect", False)
+            )
         except ValueError as error:
             raise BadRequest(str(error)) from None
         except Busy as error:
@@ -224,13 +314,26 @@ class RulesApi:
         else:
             wanted = AuditQuery(after=index - 1, before=index + 1)
             records = await self._reader.scan(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
-            past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
-                    for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
+            past = [
+                {**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
+                for record in records
+                for trigger, facts in [machine.triggers.read(record)]
+                if trigger
+            ]
         if not past:
-            raise Rejected(Code.NOT_FOUND, "no recent event or audit record that can trigger a rule has this number; "
-                                           "see raftmft audit query --kind publish, or raftmft event list")
-        return {"tests": [self._simulate(rule, facts) | {"on_failure": self._simulate_failure(rule, facts)}
-                          | {"batch": role_of(rule.spec, facts)} for facts in past]}
+            raise Rejected(
+                Code.NOT_FOUND,
+                "no recent event or audit record that can trigger a rule has this number; "
+                "see raftmft audit query --kind publish, or raftmft event list",
+            )
+        return {
+            "tests": [
+                self._simulate(rule, facts)
+                | {"on_failure": self._simulate_failure(rule, facts)}
+                | {"batch": role_of(rule.spec, facts)}
+                for facts in past
+            ]
+        }
 
     def _simulate_failure(self, rule: Rule, past: Facts) -> list[str]:
         sample = {name: name.upper() for name in FAILURE_FACTS} | {"failed_rule": rule.name}
@@ -253,21 +356,27 @@ class RulesApi:
                 if step in private:
                     lines[-1] += " (private: the path only names the result)"
                 if step in private and name == "unzip":
-                    files[step] = {BASE: now["file"].rpartition("/")[0],
-                                   **self._at(source, f"{directory_of(options, now)}/*")}
+                    files[step] = {
+                        BASE: now["file"].rpartition("/")[0],
+                        **self._at(source, f"{directory_of(options, now)}/*"),
+                    }
                 elif name in ("move", "rename") or has_result(name, options):
                     changed = step if has_result(name, options) else steps[step - 1]
                     files[changed] = self._at(source, target_of(options["to"], now))
         except Failed as error:
             lines.append(f"fail: {error}")
-        return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[:len(lines)]}
+        return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[: len(lines)]}
 
     def _at(self, facts: Facts, file: str) -> Facts:
         """Returns the facts of a file after a step has placed it at the path `file`."""
         moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
-        return {**facts, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
-                "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"],
-                "sent_name": facts["sent_name"] if moved["name"] == facts["name"] else moved["name"]}
+        return {
+            **facts,
+            **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
+            "before": facts["file"],
+            "stem": moved["name"].rpartition(".")[0] or moved["name"],
+            "sent_name": facts["sent_name"] if moved["name"] == facts["name"] else moved["name"],
+        }
 
     async def _known(self, call: Call) -> Rule:
         await self._epoch.barrier()
@@ -280,13 +389,19 @@ class RulesApi:
 
     def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and schedules.run_after(rule.spec["schedule"], now_ms())
-        return {"name": rule.name, **rule.spec, **(specs.OPTIONAL | rule.spec),
-                **specs.lines_of(rule.spec),
-                "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
-                "problems": checker.diagnose(rule.spec).problems,
-                "next_run": iso_or_none(due), **steps.shown(rule.spec),
-                "version": self._machine.rules.all.revision(rule),
-                **self._machine.rules.counts(rule.name)}
+        return {
+            "name": rule.name,
+            **rule.spec,
+            **(specs.OPTIONAL | rule.spec),
+            **specs.lines_of(rule.spec),
+            "inputs": _inputs(rule.spec),
+            "warnings": specs.warnings_of(rule.spec, self._vault),
+            "problems": checker.diagnose(rule.spec).problems,
+            "next_run": iso_or_none(due),
+            **steps.shown(rule.spec),
+            "version": self._machine.rules.all.revision(rule),
+            **self._machine.rules.counts(rule.name),
+        }
 
 
 def _inputs(spec: specs.Spec) -> list[str]:

@@ -112,8 +112,11 @@ class Attempt:
             self._options["exists"] = NUMBER  # an error folder gets the same names again and again
         self.input_step = specs.inputs_of(spec)[self._step - 1]
         self._discarded, self._is_private = discarded, bool(discarded) or self._step in specs.private_steps(spec)
-        self._may_lack_input = any(spec["actions"][step - 1]["line"].startswith("unzip")
-                                   for step in specs.private_steps(spec) if step <= self.input_step)
+        self._may_lack_input = any(
+            spec["actions"][step - 1]["line"].startswith("unzip")
+            for step in specs.private_steps(spec)
+            if step <= self.input_step
+        )
         if discarded:
             self.input_step, item = discarded.facts[MADE_FROM]
             self._event = event._replace(step=redo - 1, item=item, progress="")
@@ -162,8 +165,9 @@ class Attempt:
 
     async def _perform(self, file: Event) -> None:
         # A date in a target must not spread a batch over several directories.
-        facts = self._facts(file._replace(facts=file.facts | {"time": self._event.facts["time"]})
-                            if "batch" in file.facts else file)
+        facts = self._facts(
+            file._replace(facts=file.facts | {"time": self._event.facts["time"]}) if "batch" in file.facts else file
+        )
         if self._is_private:  # the result is named as if it were stored beside its input
             facts |= {BASE: "", SUBDIRECTORY: ""}
         # Nothing waits between this and the action's look-up of its connection, so both see the same server.
@@ -182,19 +186,38 @@ class Attempt:
         with self._limit:
             if (perform := self._kind.perform) is not None:
                 if self._name == "push" and (terms := terms_of(self._options, self._machine)):
-                    perform = As2Push(self._services.epoch, self._services.vault, terms, self._event, self.input_step,
-                                      self.label).perform
+                    perform = As2Push(
+                        self._services.epoch, self._services.vault, terms, self._event, self.input_step, self.label
+                    ).perform
                 elif self._name == "push" and self._machine.deliveries.is_on:
-                    perform = partial(corrections.push_in_order, perform, self._services.epoch, file, self.input_step,
-                                      self.label)
+                    perform = partial(
+                        corrections.push_in_order, perform, self._services.epoch, file, self.input_step, self.label
+                    )
                 owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
-                answer = await perform(self._options, Job(
-                    key, facts, self._machine, self._services.settings, content,
-                    partial(self._write, file), progress if owner == self._name else "", self._save_progress,
-                    self._set_answer, self._services.transfers,
-                    partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
-                            settings=self._services.settings), self._services.mailer, connected=self.on_connected,
-                    listed=self._listed if is_listed else None))
+                answer = await perform(
+                    self._options,
+                    Job(
+                        key,
+                        facts,
+                        self._machine,
+                        self._services.settings,
+                        content,
+                        partial(self._write, file),
+                        progress if owner == self._name else "",
+                        self._save_progress,
+                        self._set_answer,
+                        self._services.transfers,
+                        partial(
+                            endpoints.endpoint_of,
+                            machine=self._machine,
+                            vault=self._services.vault,
+                            settings=self._services.settings,
+                        ),
+                        self._services.mailer,
+                        connected=self.on_connected,
+                        listed=self._listed if is_listed else None,
+                    ),
+                )
                 self._set_answer(answer or "")
             elif self._name == "unzip":
                 await self._unpack(file, facts)
@@ -204,18 +227,37 @@ class Attempt:
             else:
                 await self._commit(self._action(self._name))
             return
-        raise Failed(f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase "
-                     "timeout=", unavailable=True)
+        raise Failed(
+            f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase timeout=",
+            unavailable=True,
+        )
 
     async def _unpack(self, archive: Event, facts: Facts) -> None:
         services = self._services
-        command = EventEntry(archive.id, archive.turn, before=archive.progress, after="", target="",
-                             exists=exists_of(self._options), result=self.input_step, action=self.label)
-        unpacker = Unpacker(self._machine, services.epoch, services.contents, services.volume, self._verdict, archive,
-                            command)
+        command = EventEntry(
+            archive.id,
+            archive.turn,
+            before=archive.progress,
+            after="",
+            target="",
+            exists=exists_of(self._options),
+            result=self.input_step,
+            action=self.label,
+        )
+        unpacker = Unpacker(
+            self._machine, services.epoch, services.contents, services.volume, self._verdict, archive, command
+        )
         if self._is_private:
-            unpacker = PrivateUnpacker(self._private(archive), self._machine, services.epoch, services.contents,
-                                       services.volume, self._verdict, archive, command)
+            unpacker = PrivateUnpacker(
+                self._private(archive),
+                self._machine,
+                services.epoch,
+                services.contents,
+                services.volume,
+                self._verdict,
+                archive,
+                command,
+            )
         self._set_answer(await unpacker.run(self._options, facts))
 
     def _facts(self, file: Event) -> dict[str, Any]:
@@ -241,8 +283,11 @@ class Attempt:
             await Attempt(self._services, self._event, self.input_step, file).run()
             file = self._machine.events.files.first(self._event, self.input_step, file.item) or file
             if is_discarded(file):
-                raise Failed(f"the result of step {self.input_step} could not be rebuilt; drop the event, and send the "
-                             "file again", final=True)
+                raise Failed(
+                    f"the result of step {self.input_step} could not be rebuilt; drop the event, and send the "
+                    "file again",
+                    final=True,
+                )
         names = [name for step, name in file.facts.get(FORMER_NAMES, ()) if step > self._step]
         return file._replace(facts=file.facts | {"name": names[0]}) if names and self._discarded else file
 
@@ -250,13 +295,15 @@ class Attempt:
         """Applies the check of `unzip` to a step that publishes a file of a privately unpacked archive."""
         if (to := self._options.get("to")) and not self._is_private and self._name not in ("push", "unzip"):
             with suppress(Refuse):  # the action itself reports an unknown folder
-                await check_rights(self._machine, entry, posixpath.dirname(target_of(to, anonymous(facts))),
-                                   [target_of(to, facts)])
+                await check_rights(
+                    self._machine, entry, posixpath.dirname(target_of(to, anonymous(facts))), [target_of(to, facts)]
+                )
 
     def _private(self, file: Event) -> PrivateResults:
         command = EventResult(file.id, file.turn, self._step, 0, self.input_step, file.item, action=self.label)
-        return PrivateResults(self._machine, self._services.epoch, self._verdict, file, command, self._options,
-                              self._discarded)
+        return PrivateResults(
+            self._machine, self._services.epoch, self._verdict, file, command, self._options, self._discarded
+        )
 
     async def _input(self) -> Event:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
@@ -286,8 +333,11 @@ class Attempt:
                 await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
 
         exists = OVERWRITE if is_resent(file.facts) else action.exists  # it may replace its first result
-        limits = (private.limits(path) if private
-                  else results.quota_limits(self._machine, path, exists, is_published=not self._redo))
+        limits = (
+            private.limits(path)
+            if private
+            else results.quota_limits(self._machine, path, exists, is_published=not self._redo)
+        )
         limits += results.disk_limits(self._services.volume)
         check_sender = partial(results.check_sender, self._machine, source_of(file, self._name), path)
         guard = results.ResultGuard(path, limits, file.size, self._result_bytes, check_sender)
@@ -312,12 +362,31 @@ class Attempt:
     async def _propose(self, action: EventAction) -> None:
         command: EventAction | EventFile | EventFileAttempt = action
         if self._machine.settings.level >= EXPECTED_FILES:
-            command = EventFileAttempt(action.event, action.turn, action.verb, action.target, action.exists,
-                                       action.result, action.content, action.digest, action.placement, action.verdict,
-                                       self.label, self.answer)
+            command = EventFileAttempt(
+                action.event,
+                action.turn,
+                action.verb,
+                action.target,
+                action.exists,
+                action.result,
+                action.content,
+                action.digest,
+                action.placement,
+                action.verdict,
+                self.label,
+                self.answer,
+            )
         elif self._machine.settings.level < EVENT_ORDER:
-            command = EventFile(action.event, action.turn, action.verb, action.target, action.exists == OVERWRITE,
-                                action.content, action.digest, action.placement)
+            command = EventFile(
+                action.event,
+                action.turn,
+                action.verb,
+                action.target,
+                action.exists == OVERWRITE,
+                action.content,
+                action.digest,
+                action.placement,
+            )
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
             pass
 

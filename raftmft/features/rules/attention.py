@@ -28,27 +28,47 @@ LOST_SHOWN_MS = 24 * 3_600_000
 def rule_checks(state: ReplicatedState, settings: Settings | None) -> ItemChecks[BrokenRule]:
     """Returns the checks that find the broken rules."""
     machine = state.machine
-    return ItemChecks("rules", "rule", state, (c.RuleSet, c.ConnectionSet, c.ConfigSet, c.MailServerSet),
-                      lambda: machine.rules.all, lambda: RuleChecker(machine, settings).if_broken)
+    return ItemChecks(
+        "rules",
+        "rule",
+        state,
+        (c.RuleSet, c.ConnectionSet, c.ConfigSet, c.MailServerSet),
+        lambda: machine.rules.all,
+        lambda: RuleChecker(machine, settings).if_broken,
+    )
 
 
 def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[Entry]:
     """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and MAX_EVENTS_EXAMINED."""
     backlog = machine.backlog
-    return [*_failing_inspectors(machine, outages), *_stuck_inspections(machine, now_ms), *_failed_events(backlog),
-            *_lost_events(backlog, now_ms), *(() if machine.settings.is_paused else _delayed_events(machine, now_ms)),
-            *_broken_rules(broken)]
+    return [
+        *_failing_inspectors(machine, outages),
+        *_stuck_inspections(machine, now_ms),
+        *_failed_events(backlog),
+        *_lost_events(backlog, now_ms),
+        *(() if machine.settings.is_paused else _delayed_events(machine, now_ms)),
+        *_broken_rules(broken),
+    ]
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
-    errors = {name: outage.error for name, by_member in sorted(outages.of(INSPECTOR).items())
-              for outage in by_member.values()
-              if (rule := machine.rules.all.get(name)) is not None and rule.version == outage.version}
+    errors = {
+        name: outage.error
+        for name, by_member in sorted(outages.of(INSPECTOR).items())
+        for outage in by_member.values()
+        if (rule := machine.rules.all.get(name)) is not None and rule.version == outage.version
+    }
     if errors:
         first = next(iter(errors))
-        yield Entry("failing-inspectors", len(errors),
-                    f"Uploads are being refused because {named('rule', errors)} cannot inspect them: "
-                    f"{clipped_error(errors[first])}", command_for("rule show", first), only(errors), CLIENTS_FAIL)
+        yield Entry(
+            "failing-inspectors",
+            len(errors),
+            f"Uploads are being refused because {named('rule', errors)} cannot inspect them: "
+            f"{clipped_error(errors[first])}",
+            command_for("rule show", first),
+            only(errors),
+            CLIENTS_FAIL,
+        )
 
 
 def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:
@@ -56,23 +76,37 @@ def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:
     if count:
         age = age_text(max(0, now_ms - since_ms) // 1000)
         text = f"{counted(count, 'file is', 'files are')} stuck in inspection{'' if count == 1 else ', the oldest'}"
-        yield Entry("stuck-inspections", count, f"{text} for {age}{': ' + clipped_error(error) if error else '.'}",
-                    "raftmft inspection list")
+        yield Entry(
+            "stuck-inspections",
+            count,
+            f"{text} for {age}{': ' + clipped_error(error) if error else '.'}",
+            "raftmft inspection list",
+        )
 
 
 def _failed_events(backlog: Backlog) -> Iterator[Entry]:
     if failed := backlog.failed():
         count = sum(failed.values())
-        yield Entry("failed-events", count, f"{counted(count, 'event')} of {named('rule', failed)} failed and will "
-                    "not be retried automatically.", _event_list("--failed", failed), only(failed))
+        yield Entry(
+            "failed-events",
+            count,
+            f"{counted(count, 'event')} of {named('rule', failed)} failed and will not be retried automatically.",
+            _event_list("--failed", failed),
+            only(failed),
+        )
 
 
 def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
     if lost := backlog.lost(since_ms=now_ms - LOST_SHOWN_MS):
         count = sum(lost.values())
-        yield Entry("lost-events", count, f"The queue of {named('rule', lost)} was full within the last 24 hours; "
-                    f"{counted(count, 'event has', 'events have')} been lost in total.", "raftmft rule list",
-                    only(lost))
+        yield Entry(
+            "lost-events",
+            count,
+            f"The queue of {named('rule', lost)} was full within the last 24 hours; "
+            f"{counted(count, 'event has', 'events have')} been lost in total.",
+            "raftmft rule list",
+            only(lost),
+        )
 
 
 def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
@@ -83,17 +117,25 @@ def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
         oldest, order = machine.events.get(retrying.oldest), machine.events.order
         blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
         effect = f", and event {retrying.oldest} blocks the later events of its sender" if blocks else ""
-        yield _delayed("retrying-events", retrying, "keeps failing and is", "keep failing and are",
-                       f"being retried{effect}: {clipped_error(retrying.error)}")
+        yield _delayed(
+            "retrying-events",
+            retrying,
+            "keeps failing and is",
+            "keep failing and are",
+            f"being retried{effect}: {clipped_error(retrying.error)}",
+        )
     if overdue.by_rule:
-        yield _delayed("overdue-events", overdue, "has", "have",
-                       f"been waiting for more than {OVERDUE_MS // 60_000} minutes.")
+        yield _delayed(
+            "overdue-events", overdue, "has", "have", f"been waiting for more than {OVERDUE_MS // 60_000} minutes."
+        )
 
 
 def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> Entry:
     count, rules = sum(events.by_rule.values()), events.by_rule
-    text = (f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
-            f"{singular if count == 1 else plural} {rest}")
+    text = (
+        f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
+        f"{singular if count == 1 else plural} {rest}"
+    )
     return Entry(kind, count, text, _event_list("--waiting", rules), only(rules))
 
 
@@ -101,9 +143,13 @@ def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[Entry]:
     if names := [rule.name for rule in rules]:
         text = f"The {named('rule', names)} cannot run as configured"
         if len(rules) == 1:
-            yield Entry("broken-rules", 1, f"{text}: {clipped_error(rules[0].problems[0])}",
-                        command_for("rule show", names[0]),
-                        names[0])
+            yield Entry(
+                "broken-rules",
+                1,
+                f"{text}: {clipped_error(rules[0].problems[0])}",
+                command_for("rule show", names[0]),
+                names[0],
+            )
         else:
             yield Entry("broken-rules", len(rules), f"{text}.", "raftmft rule list")
 

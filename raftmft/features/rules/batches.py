@@ -53,8 +53,11 @@ class BatchScheduler:
         ends_at = trio.current_time() + MAX_ROUND_S
         while trio.current_time() < ends_at:
             page = [batch.event for batch in store.select("state = 'closed' AND event > ?", self._after, limit=AT_ONCE)]
-            ready = [number async for number in walk.over(page, 4 * QUERY_COST)
-                     if (batch := store.unstarted(number)) and self._batches.can_advance(batch, now_ms)]
+            ready = [
+                number
+                async for number in walk.over(page, 4 * QUERY_COST)
+                if (batch := store.unstarted(number)) and self._batches.can_advance(batch, now_ms)
+            ]
             if ready and (await self._epoch.value(BatchesStart(tuple(ready))))["more"]:
                 continue
             self._after = page[-1] if len(page) == AT_ONCE else 0
@@ -87,19 +90,34 @@ def shown(machine: Machine, event: Event, now_ms: int) -> dict[str, Any]:
     if (batch := machine.batches.store.get(event.id)) and batch.standing == RETRIED:
         return {"batch": summary, "waits_for": machine.batches.earlier(batch)}
     if batch is None or batch.state == STARTED:
-        file = event.state == WAITING and not event.attempts and machine.events.with_result(
-            event, specs.inputs_of(machine.rules.spec_of(event.version))[event.step])
+        file = (
+            event.state == WAITING
+            and not event.attempts
+            and machine.events.with_result(event, specs.inputs_of(machine.rules.spec_of(event.version))[event.step])
+        )
         return {"batch": summary, **({"progress": f"at {file.facts['name']}"} if file and file != event else {})}
-    return {"batch": summary | {"state": batch.state, "count": batch.files, "size": batch.size},
-            "waits_for": machine.batches.readiness(batch, now_ms).waits_for if event.state == WAITING else ""}
+    return {
+        "batch": summary | {"state": batch.state, "count": batch.files, "size": batch.size},
+        "waits_for": machine.batches.readiness(batch, now_ms).waits_for if event.state == WAITING else "",
+    }
 
 
 def listed(machine: Machine, event: Event, start: int) -> dict[str, Any]:
     """Returns a page of an unfinished batch's files, and the position at which the next page starts."""
     page = machine.events.files.page(event, 0, start, MAX_LISTED + 1) if BATCH in event.facts else []
-    return {"files": [{"position": one.item, "file": one.facts["file"], "size": one.size, "user": one.facts["user"],
-                       "marker": MARKER in one.facts} for one in page[:MAX_LISTED]],
-            "next_file": page[-1].item if len(page) > MAX_LISTED else None}
+    return {
+        "files": [
+            {
+                "position": one.item,
+                "file": one.facts["file"],
+                "size": one.size,
+                "user": one.facts["user"],
+                "marker": MARKER in one.facts,
+            }
+            for one in page[:MAX_LISTED]
+        ],
+        "next_file": page[-1].item if len(page) > MAX_LISTED else None,
+    }
 
 
 def recorded(event: Event, start: int, db: sqlite3.Connection) -> dict[str, Any]:
@@ -108,9 +126,16 @@ def recorded(event: Event, start: int, db: sqlite3.Connection) -> dict[str, Any]
     for position, transfer in enumerate(BatchMembers(db).of(event.id)[start:], start):
         if len(files) >= MAX_LISTED:
             return {"files": files, "next_file": position}
-        files += [{"position": position, "file": location, "size": stay.content.size, "user": stay.user,
-                   "marker": location == event.facts["file"]}
-                  for location, stay in Lineage(db, transfer).batches.get(event.id, {}).items()]
+        files += [
+            {
+                "position": position,
+                "file": location,
+                "size": stay.content.size,
+                "user": stay.user,
+                "marker": location == event.facts["file"],
+            }
+            for location, stay in Lineage(db, transfer).batches.get(event.id, {}).items()
+        ]
     return {"files": files, "next_file": None}
 
 
@@ -126,6 +151,11 @@ def overdue(machine: Machine, now_ms: int) -> Iterator[Entry]:
     limit_s = machine.options.get(BATCH_WAIT_KEY)
     if not machine.settings.is_paused and (late := machine.batches.store.late(now_ms - 1000 * limit_s)):
         rules, count = [rule for rule, _, _ in late], sum(number for _, number, _ in late)
-        yield Entry("overdue-batches", count, f"{counted(count, 'batch', 'batches')} of {named('rule', rules)} "
-                    f"{'has' if count == 1 else 'have'} been waiting for more than {age_text(limit_s)}.",
-                    command_for("event show", str(late[0][2])), only(rules))
+        yield Entry(
+            "overdue-batches",
+            count,
+            f"{counted(count, 'batch', 'batches')} of {named('rule', rules)} "
+            f"{'has' if count == 1 else 'have'} been waiting for more than {age_text(limit_s)}.",
+            command_for("event show", str(late[0][2])),
+            only(rules),
+        )

@@ -43,8 +43,11 @@ def is_withheld(machine: Machine, event: Event) -> bool:
         return False
     spec = machine.rules.spec_of(event.version)
     name, _, options = specs.opened(spec["actions"][event.step])
-    taken = {source for action, source in zip(spec["actions"][:event.step], specs.inputs_of(spec), strict=False)
-             if specs.opened(action)[0] != "delete"}
+    taken = {
+        source
+        for action, source in zip(spec["actions"][: event.step], specs.inputs_of(spec), strict=False)
+        if specs.opened(action)[0] != "delete"
+    }
     return name in NOTIFICATIONS and not has_result(name, options) and not taken.issuperset(skipped)
 
 
@@ -64,11 +67,21 @@ def server_of(options: Options, machine: Machine) -> Endpoint:
     if options["connection"]:
         return urls.server_of(endpoints.known(options["connection"], machine).spec)
     host, port = allowed_addresses.server_of(options["server"], 22)
-    user, password, key, passphrase = (options[name].rstrip("\r\n")
-                                       for name in ("user", "password", "key", "passphrase"))
-    return Endpoint(kind=SFTP, host=host, port=port, addresses=[], user=user, password=password, key=key,
-                    passphrase=passphrase, host_keys=pins_in(options["host_key"]),
-                    allows_ssh_rsa=is_yes(options, "ssh_rsa"))
+    user, password, key, passphrase = (
+        options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")
+    )
+    return Endpoint(
+        kind=SFTP,
+        host=host,
+        port=port,
+        addresses=[],
+        user=user,
+        password=password,
+        key=key,
+        passphrase=passphrase,
+        host_keys=pins_in(options["host_key"]),
+        allows_ssh_rsa=is_yes(options, "ssh_rsa"),
+    )
 
 
 def _parsed(text: str) -> Progress:
@@ -79,8 +92,15 @@ class _Superseded(Failed):
     """The claim has ended the turn."""
 
 
-async def push_in_order(perform: Callable[[Options, Job], Awaitable[str | None]], epoch: Epoch, file: Event,
-                        result: int, label: str, options: Options, job: Job) -> str | None:
+async def push_in_order(
+    perform: Callable[[Options, Job], Awaitable[str | None]],
+    epoch: Epoch,
+    file: Event,
+    result: int,
+    label: str,
+    options: Options,
+    job: Job,
+) -> str | None:
     """Performs a push unless its file is superseded, which ends the turn. Raises Failed or RaftmftError.
 
     The claim is the entry that saves the stage CLOSING. It needs an entry of its own only if the push overwrites in
@@ -107,15 +127,23 @@ class _Guard:
     def __init__(self, epoch: Epoch, file: Event, result: int, label: str, options: Options, job: Job) -> None:
         self._epoch, self._file, self._options, self._job = epoch, file, options, job
         self._server, self._target = server_of(options, job.machine), remote_path(options["to"], job.facts)
-        self._command = PushClaim(file.id, file.turn, file.member, remote_place(self._server, self._target),
-                                  is_yes(options, "overwrite"), label, result)
+        self._command = PushClaim(
+            file.id,
+            file.turn,
+            file.member,
+            remote_place(self._server, self._target),
+            is_yes(options, "overwrite"),
+            label,
+            result,
+        )
         self.temporary, self.has_claimed, self._is_refused = _parsed(job.progress).temporary, False, False
 
     def must_claim_first(self) -> bool:
         """Returns whether the first write would change the target, or the claim is going to be refused anyway."""
         is_in_place = self._server.kind != S3 and not is_yes(self._options, "temporary")
         return self._command.replaces and (
-            is_in_place or self._job.machine.claims.may_be_outdated(self._file, self._command.place))
+            is_in_place or self._job.machine.claims.may_be_outdated(self._file, self._command.place)
+        )
 
     async def save(self, text: str) -> None:
         """Replaces `Job.save_progress`."""
@@ -129,8 +157,13 @@ class _Guard:
     async def claim(self, progress: str = "", *, is_sent: bool, replaces: bool = True) -> None:
         """Returns when the push may change the target. Raises Failed or RaftmftError."""
         replaces, claims = replaces and self._command.replaces, self._job.machine.claims
-        command = replace(self._command, progress=progress, is_sent=is_sent, replaces=replaces,
-                          temporary=self.temporary if replaces else "")
+        command = replace(
+            self._command,
+            progress=progress,
+            is_sent=is_sent,
+            replaces=replaces,
+            temporary=self.temporary if replaces else "",
+        )
         deadline = trio.current_time() + MAX_WAIT_S
 
         def must_wait() -> bool:
@@ -154,8 +187,9 @@ class _Guard:
             return
         job, connection = self._job, self._options["connection"]
         with trio.move_on_after(MAX_REMOVAL_S), suppress(Failed, children.ChildFailed):
-            server = await (job.endpoint(connection) if connection
-                            else endpoints.resolved(self._server, job.machine, job.settings))
+            server = await (
+                job.endpoint(connection) if connection else endpoints.resolved(self._server, job.machine, job.settings)
+            )
             target = self._target.removeprefix(b"./") if server.kind == S3 else self._target
             async with await children.fork("push", _REMOVER, server.client_modules, mount=server.root) as child:
                 child.answers = credential_programs.answers(job.settings)

@@ -43,16 +43,24 @@ LOOK_EVERY_S = 1.0
 
 def _is_bad_input(error: Exception) -> bool:
     return (isinstance(error, Failed) and error.bad_input) or (
-        isinstance(error, Rejected) and error.code in (Code.BAD_NAME, Code.NAME_TOO_LONG))
+        isinstance(error, Rejected) and error.code in (Code.BAD_NAME, Code.NAME_TOO_LONG)
+    )
 
 
 class Delivery:
     """Delivers this member's events while `run` is running."""
 
-    def __init__(self, me: str, state: ReplicatedState, services: Services, *,
-                 look_every_s: float = LOOK_EVERY_S,
-                 hand_over: Callable[[Event], Awaitable[bool]] | None = None,
-                 available: Callable[[], Sequence[str]] = tuple, failover: Failover | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        services: Services,
+        *,
+        look_every_s: float = LOOK_EVERY_S,
+        hand_over: Callable[[Event], Awaitable[bool]] | None = None,
+        available: Callable[[], Sequence[str]] = tuple,
+        failover: Failover | None = None,
+    ) -> None:
         """`hand_over` returns True if it has given an event to a member that is better able to perform it."""
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
         self.look_every_s, self._hand_over = look_every_s, hand_over
@@ -69,8 +77,11 @@ class Delivery:
         event = slot.event
         try:
             await self._epoch.barrier()
-            if (self._machine.events.get(event.id) == event and not (self._hand_over and await self._hand_over(event))
-                    and self._dispatcher.confirm(slot)):
+            if (
+                self._machine.events.get(event.id) == event
+                and not (self._hand_over and await self._hand_over(event))
+                and self._dispatcher.confirm(slot)
+            ):
                 await self._perform(slot)
         except RaftmftError:
             await trio.sleep(self.look_every_s)
@@ -83,13 +94,20 @@ class Delivery:
         service = failover.service(slot) if failover else None
         has_failures = failover and service and failover.has_failures(service)
         outcome = await self._attempt(event, slot)
-        if failover and outcome.error and await failover.hand_over(slot, service, outcome.error,
-                                                                   self._dispatcher.may_move(slot)):
+        if (
+            failover
+            and outcome.error
+            and await failover.hand_over(slot, service, outcome.error, self._dispatcher.may_move(slot))
+        ):
             return
         if outcome.error and not outcome.delay_ms:
             (log.info if slot.concerns_only_user else log.warning)(
-                "giving up on event %d of rule %s: %s", event.id, event.rule, outcome.error,
-                extra=fields(index=event.facts["index"]))
+                "giving up on event %d of rule %s: %s",
+                event.id,
+                event.rule,
+                outcome.error,
+                extra=fields(index=event.facts["index"]),
+            )
         await self._report_destination(slot, outcome.answer)
         await self._report(event, outcome)
         if failover and service:
@@ -116,8 +134,11 @@ class Delivery:
         attempt, answer = None, ""
         try:
             if earlier := self._machine.events.failed_before(event):
-                raise Failed(f"this {'file' if event.size else 'empty file'} may be the marker of event {earlier}, "
-                             f"which has failed; retry both events, or drop event {earlier} first", final=True)
+                raise Failed(
+                    f"this {'file' if event.size else 'empty file'} may be the marker of event {earlier}, "
+                    f"which has failed; retry both events, or drop event {earlier} first",
+                    final=True,
+                )
             attempt = self._attempt_at(event)
             if slot:
                 attempt.on_connected = slot.connected
@@ -136,8 +157,9 @@ class Delivery:
             text, is_final = "internal error; see the log of the member that ran the event", False
         failure = EventAttempt(event.id, event.turn, text[:500], answer=sanitized(text))
         if attempt is not None:
-            failure = replace(failure, action=attempt.label, answer=attempt.sanitized(answer or text),
-                              result=attempt.input_step)
+            failure = replace(
+                failure, action=attempt.label, answer=attempt.sanitized(answer or text), result=attempt.input_step
+            )
         if isinstance(attempt, Attempt):  # failure actions pass the error on
             file = self._machine.events.files.current(event, attempt.input_step) if BATCH in event.facts else None
             if file and file != event:

@@ -30,7 +30,7 @@ def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: 
         return spec
     now = current.spec if (current := machine.rules.all.get(rule)) else {}
     same = [one for one in (*now.get("actions", ()), *now.get("on_failure", ())) if one["line"] == action["line"]]
-    return spec | {"actions": [*actions[:step], same[0], *actions[step + 1:]]} if same and action not in same else spec
+    return spec | {"actions": [*actions[:step], same[0], *actions[step + 1 :]]} if same and action not in same else spec
 
 
 def hold_text(machine: Machine, action: dict[str, Any], now_ms: int) -> str:
@@ -50,16 +50,24 @@ class HeldDestinations:
         self._store, self._now_ms, self._omitted_rule = machine.events.destinations, now_ms, omitted_rule
         troubled = self._store.troubled()
         self.paused = [one for one in troubled if one.is_paused(now_ms)]
-        self.down = [one for one in troubled
-                     if one.needs_attention and not one.is_paused(now_ms) and self.waiting([one], 1)]
+        self.down = [
+            one for one in troubled if one.needs_attention and not one.is_paused(now_ms) and self.waiting([one], 1)
+        ]
         self.names = {one.name for one in (*self.paused, *self.down)}
 
     def waiting(self, destinations: list[Destination], most: int = MAX_COUNTED) -> Counter[str]:
         """Returns the number of their events by rule, up to `most` in all."""
         rules: Counter[str] = Counter()
         for one in destinations:
-            rules.update(rule for rule, in self._store.rows(f"SELECT rule FROM {WAITING_FOR} ? AND rule != ? LIMIT ?",
-                                                            one.name, self._omitted_rule, most - rules.total()))
+            rules.update(
+                rule
+                for (rule,) in self._store.rows(
+                    f"SELECT rule FROM {WAITING_FOR} ? AND rule != ? LIMIT ?",
+                    one.name,
+                    self._omitted_rule,
+                    most - rules.total(),
+                )
+            )
         return rules
 
     def entries(self, retrying: Delayed) -> Iterator[Entry]:
@@ -69,23 +77,41 @@ class HeldDestinations:
             name = first.name.removeprefix(CONNECTION) if first.name.startswith(CONNECTION) else ""
             others = f", and so {'is 1 other' if len(self.down) == 2 else f'are {len(self.down) - 1} others'}"
             login = f" The next login is at {iso(first.retry_ms)}." * (
-                first.result == REFUSED and first.is_backing_off(self._now_ms))
+                first.result == REFUSED and first.is_backing_off(self._now_ms)
+            )
             rules, count = self.waiting(self.down) + retrying.by_rule, retrying.by_rule.total()
-            rest = (f"{counted(count, 'event')} of {named('rule', retrying.by_rule)} "
-                    f"{'keeps' if count == 1 else 'keep'} failing for another reason. ") if count else ""
-            yield Entry(RETRYING, rules.total(), f"The {label_of(first.name).removeprefix('the ')} is down (for "
-                        f"{self._age(first.since_ms)}){others * (len(self.down) > 1)}; {self._queue(self.down)}.{login}"
-                        f" {rest}Last error of the outage: {clipped_error(first.error)}",
-                        command_for("connection show", name) if name and len(self.down) == 1 and not count
-                        else "raftmft event list --waiting", only(rules))
+            rest = (
+                (
+                    f"{counted(count, 'event')} of {named('rule', retrying.by_rule)} "
+                    f"{'keeps' if count == 1 else 'keep'} failing for another reason. "
+                )
+                if count
+                else ""
+            )
+            yield Entry(
+                RETRYING,
+                rules.total(),
+                f"The {label_of(first.name).removeprefix('the ')} is down (for "
+                f"{self._age(first.since_ms)}){others * (len(self.down) > 1)}; {self._queue(self.down)}.{login}"
+                f" {rest}Last error of the outage: {clipped_error(first.error)}",
+                command_for("connection show", name)
+                if name and len(self.down) == 1 and not count
+                else "raftmft event list --waiting",
+                only(rules),
+            )
         if self.paused:
             names = [one.name.removeprefix(CONNECTION) for one in self.paused]
             first, name = min(self.paused, key=lambda one: one.paused_ms), only(names)
             end = f", until {iso(first.resume_ms)}" if name and first.resume_ms else ""
-            yield Entry(PAUSED, len(names), f"The {named('connection', names)} "
-                        f"{'has been paused for' if name else 'have been paused for up to'} "
-                        f"{self._age(first.paused_ms)}{end}; {self._queue(self.paused)}.",
-                        command_for("connection resume", name) if name else "raftmft connection list", name)
+            yield Entry(
+                PAUSED,
+                len(names),
+                f"The {named('connection', names)} "
+                f"{'has been paused for' if name else 'have been paused for up to'} "
+                f"{self._age(first.paused_ms)}{end}; {self._queue(self.paused)}.",
+                command_for("connection resume", name) if name else "raftmft connection list",
+                name,
+            )
 
     def _age(self, since_ms: int) -> str:
         return age_text(max(0, self._now_ms - since_ms) // 1000)

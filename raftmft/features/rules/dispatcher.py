@@ -78,8 +78,14 @@ class _Queues:
 class Dispatcher:
     """Calls `deliver` for each attempt. `available` returns the members that can take work, or raises RaftmftError."""
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, deliver: Callable[[Slot], Awaitable[None]],
-                 available: Callable[[], Sequence[str]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        deliver: Callable[[Slot], Awaitable[None]],
+        available: Callable[[], Sequence[str]],
+    ) -> None:
         self._me, self._machine, self._epoch = me, state.machine, epoch
         self._deliver, self._available = deliver, available
         self._events, self._store = state.machine.events, state.machine.events.destinations
@@ -119,8 +125,11 @@ class Dispatcher:
     def confirm(self, slot: Slot) -> bool:
         """Returns whether the attempt may begin. Call this after a barrier."""
         one, slot.began = self._store.get(slot.target.name), self._machine.applied
-        return (one.member in ("", self._me) and not one.holds(slot.target.subject, now_ms())
-                and (slot.capacity == "probe" or not one.is_down_for(slot.target.subject)))
+        return (
+            one.member in ("", self._me)
+            and not one.holds(slot.target.subject, now_ms())
+            and (slot.capacity == "probe" or not one.is_down_for(slot.target.subject))
+        )
 
     def report(self, slot: Slot, error: str) -> DestinationReport | None:
         """Returns the command that records an attempt's finding, unless it changes nothing."""
@@ -181,8 +190,11 @@ class Dispatcher:
         if not due or not (event := self._events.get(due[0])) or not (current := self._machine.rules.of_events(rule)):
             queues.rules.pop(rule, None)
             return False
-        if event.lane and self._events.order.is_by_sender(rule) and any(
-                (other.rule, other.lane) == (rule, event.lane) for other in self._busy.values()):
+        if (
+            event.lane
+            and self._events.order.is_by_sender(rule)
+            and any((other.rule, other.lane) == (rule, event.lane) for other in self._busy.values())
+        ):
             return False  # it has displaced an event whose attempt has not ended
         target = self._store.target(event.version, event.step, event.facts)
         if not running and self._machine.outages.expired(self._me, rule, one, now):
@@ -227,8 +239,11 @@ class Dispatcher:
             return ""
         # Except for AS2, pushes keep their sessions, so they lose little by always logging in one at a time.
         is_proven = trio.current_time() < queues.connected_at + LOGIN_PROVEN_S
-        if (not all(slot.is_connected for slot in slots) and self._store.has_login(target)
-                and not (is_proven and (not target.is_push or self._store.as2_partner(key)))):
+        if (
+            not all(slot.is_connected for slot in slots)
+            and self._store.has_login(target)
+            and not (is_proven and (not target.is_push or self._store.as2_partner(key)))
+        ):
             return ""
         if key == CLUSTER_MAIL:
             return "own"

@@ -51,8 +51,11 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     before = present.spec if present else {}
     wanted = {key: [_resolved(plan, Action.parse(line)) for line in fields[key]] for key in specs.ACTION_LISTS}
     # Only a new rule may lack secrets, so that a working one never stops.
-    spec = trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, plan.keyring.vault, plan.stored.level,
-                                                        may_lack_secrets=not before))
+    spec = trio.from_thread.run(
+        lambda: specs.assembled(
+            before, fields, wanted, plan.keyring.vault, plan.stored.level, may_lack_secrets=not before
+        )
+    )
     for step, (one, action) in enumerate(zip(all_actions(wanted), all_actions(spec), strict=True), 1):
         for line in dates.warnings(action["line"]):
             plan.warn(f"rule {name}: {line}")
@@ -61,8 +64,10 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
             effect = "no file passes this inspection" if is_inspection else "its events wait"
             retry = "" if is_inspection else ", then run raftmft event retry for those events"
             sources = " and ".join(str(reference or f"{option}=") for option, reference in one.unresolved.items())
-            plan.warn(f"rule {name}: action {step} ({one.action.name}) lacks its secrets, so {effect}; provide "
-                      f"{sources} and apply again{retry}")
+            plan.warn(
+                f"rule {name}: action {step} ({one.action.name}) lacks its secrets, so {effect}; provide "
+                f"{sources} and apply again{retry}"
+            )
     check_no_rename_undone(plan, before, spec)
     if spec != before:
         words = differences(_shown(before or specs.DEFAULTS), _shown(spec), is_new=present is None)
@@ -90,8 +95,10 @@ def _resolved(plan: Plan, action: Action) -> specs.Wanted:
         elif option in action.secrets and (reference is not None or text == specs.HIDDEN):
             values[option], unresolved[option] = specs.HIDDEN, reference
         elif reference is not None:
-            raise ValueError(f"{action.name}: {option}= needs {reference}; provide it to raftmft apply, or write @@ "
-                             "for text that begins with @")
+            raise ValueError(
+                f"{action.name}: {option}= needs {reference}; provide it to raftmft apply, or write @@ "
+                "for text that begins with @"
+            )
     return specs.Wanted(action.changed(values), unresolved)
 
 
@@ -118,16 +125,24 @@ def _shown(spec: specs.Spec) -> Fields:
 def export_rules(export: Export) -> Fields:
     """Returns the section."""
     defaults = Rule.defaults()
-    return {name: without_defaults(rule.spec, defaults) | _action_lines(name, rule.spec)
-            for name, rule in export.stored.rules.items()}
+    return {
+        name: without_defaults(rule.spec, defaults) | _action_lines(name, rule.spec)
+        for name, rule in export.stored.rules.items()
+    }
 
 
 def secrets_of_rules(export: Export) -> Iterator[str]:
     """Yields a line if any rule has a secret, which the export lacks."""
-    rows = export.stored.view.rows("SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE instr(spec, ?)",
-                                   specs.HIDDEN, level=AUTOMATION)
-    rules = [name for name, spec in rows  # parsing a line is slow, so a sealed secret is checked first
-             if any(action["sealed"] or specs.lacks_secrets(action) for action in all_actions(json.loads(spec)))]
+    rows = export.stored.view.rows(
+        "SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE instr(spec, ?)",
+        specs.HIDDEN,
+        level=AUTOMATION,
+    )
+    rules = [
+        name
+        for name, spec in rows  # parsing a line is slow, so a sealed secret is checked first
+        if any(action["sealed"] or specs.lacks_secrets(action) for action in all_actions(json.loads(spec)))
+    ]
     if rules:
         yield f"secrets of rules ({some_of(rules)}): for another cluster, provide the files in {SECRETS}/rules/"
 

@@ -54,8 +54,10 @@ async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: 
             draft.fields[name] = Rule.read({name: given[name]})[name]
         except ValueError as error:
             draft.errors.append(Invalid(str(error), name))
-    draft.actions = {name: list(_valid_steps(numbered, all_actions(before), draft.errors))
-                     for name, numbered in numbered_steps(before, given).items()}
+    draft.actions = {
+        name: list(_valid_steps(numbered, all_actions(before), draft.errors))
+        for name, numbered in numbered_steps(before, given).items()
+    }
     if not draft.errors:
         lines = {name: [one.action.line for one in listed] for name, listed in draft.actions.items()}
         try:
@@ -91,8 +93,10 @@ def command_of(name: str, draft: Draft, *, is_new: bool) -> str:
         elif key in _LISTS:
             words += [word for one in value or ["none"] for word in (_LISTS[key], one)]
         else:
-            words += [_VALUES.get(key, f"--{key.replace('_', '-')}"),
-                      "none" if value == "" and key != "note" else str(value)]
+            words += [
+                _VALUES.get(key, f"--{key.replace('_', '-')}"),
+                "none" if value == "" and key != "note" else str(value),
+            ]
     for key, option in (("actions", "--do"), ("on_failure", "--on-failure")):
         for wanted in draft.actions.get(key, ()):
             words += [option, steps.command_line(wanted.action)]

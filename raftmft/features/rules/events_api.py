@@ -34,20 +34,43 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
-EVENT = {"id": int, "rule": str, "request": str,
-         "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None,
-         "batch": (batches.SUMMARY, None), "destination": str}
+EVENT = {
+    "id": int,
+    "rule": str,
+    "request": str,
+    "state": str,
+    "member": str,
+    "actions_done": int,
+    "attempts": int,
+    "error": str,
+    "due": (str, None),
+    "waits_for": str,
+    "blocks": int,
+    "progress": str,
+    "superseded": str,
+    "facts": None,
+    "batch": (batches.SUMMARY, None),
+    "destination": str,
+}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
-_WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
-          Field("waiting", "flag", "with rule: also select its waiting events"))
+_WHICH = (
+    _ID,
+    Field("rule", "text", "instead of id: select all failed events of this rule"),
+    Field("waiting", "flag", "with rule: also select its waiting events"),
+)
 
 
 class EventsApi:
     """The operations behind `raftmft event`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks,
-                 reader: AuditReader | None = None, transfers: Transfers | None = None) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        checks: ReuseChecks,
+        reader: AuditReader | None = None,
+        transfers: Transfers | None = None,
+    ) -> None:
         self._checks, self._reader, self._transfers = checks, reader, transfers
         self._machine, self._epoch = state.machine, epoch
 
@@ -55,27 +78,65 @@ class EventsApi:
         """Returns the operations."""
         events = f"{V1}/events"
         return [
-            Operation("GET", events, "List the events of rules, newest first", self._list,
-                      {"events": [EVENT], "more": bool, "missed": int}, query=(
-                          Field("state", "text", "only events in this state", choices=STATES), _RULE,
-                          Field("before", "whole", "only events before this id"), limit_field("events", 100))),
-            Operation("GET", f"{events}/{{id}}", "Show an event and its attempts", self._show,
-                      {**EVENT, "history": [ATTEMPT], "files": [batches.FILE], "next_file": (int, None)}, where=(_ID,),
-                      query=(Field("start", "whole", "list a batch's files from this position", high=1 << 53),)),
-            Operation("POST", f"{events}/close", "Run a batch with the files that it has", self._close,
-                      {"events": int}, OPERATOR, body=(Field("id", "whole", "the event's id", required=True, low=1),)),
-            Operation("POST", f"{events}/retry", "Retry events immediately, using the current version of their rule",
-                      partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
-            Operation("POST", f"{events}/drop", "Drop events permanently, without running their remaining actions",
-                      partial(self._retry, True), {"events": int}, body=_WHICH),
+            Operation(
+                "GET",
+                events,
+                "List the events of rules, newest first",
+                self._list,
+                {"events": [EVENT], "more": bool, "missed": int},
+                query=(
+                    Field("state", "text", "only events in this state", choices=STATES),
+                    _RULE,
+                    Field("before", "whole", "only events before this id"),
+                    limit_field("events", 100),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{events}/{{id}}",
+                "Show an event and its attempts",
+                self._show,
+                {**EVENT, "history": [ATTEMPT], "files": [batches.FILE], "next_file": (int, None)},
+                where=(_ID,),
+                query=(Field("start", "whole", "list a batch's files from this position", high=1 << 53),),
+            ),
+            Operation(
+                "POST",
+                f"{events}/close",
+                "Run a batch with the files that it has",
+                self._close,
+                {"events": int},
+                OPERATOR,
+                body=(Field("id", "whole", "the event's id", required=True, low=1),),
+            ),
+            Operation(
+                "POST",
+                f"{events}/retry",
+                "Retry events immediately, using the current version of their rule",
+                partial(self._retry, False),
+                {"events": int},
+                OPERATOR,
+                body=_WHICH,
+            ),
+            Operation(
+                "POST",
+                f"{events}/drop",
+                "Drop events permanently, without running their remaining actions",
+                partial(self._retry, True),
+                {"events": int},
+                body=_WHICH,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
         await self._check_rule(call.query)
         limit = call.query.pop("limit", 100)
         events = await self._page(**call.query, limit=limit + 1)
-        return {"events": [self._shown(event) for event in events[:limit]], "more": len(events) > limit,
-                "missed": self._machine.rules.counts(call.query.get("rule"))["missed"]}
+        return {
+            "events": [self._shown(event) for event in events[:limit]],
+            "more": len(events) > limit,
+            "missed": self._machine.rules.counts(call.query.get("rule"))["missed"],
+        }
 
     async def _page(self, **query: Any) -> list[Event]:
         if query.get("rule") is None:
@@ -85,8 +146,11 @@ class EventsApi:
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
         event = self._known(call.path["id"])
-        shown = {**self._shown(event), "history": [],
-                 **batches.listed(self._machine, event, call.query.get("start", 0))}
+        shown = {
+            **self._shown(event),
+            "history": [],
+            **batches.listed(self._machine, event, call.query.get("start", 0)),
+        }
         if self._transfers and shown["batch"] and event.state == DONE:
             shown |= {"files": [], "next_file": None}  # its list may not be deleted completely yet
             with suppress(RaftmftError):  # without the index, the fact `names` remains
@@ -110,8 +174,11 @@ class EventsApi:
             if (event := self._known(body["id"])).state == DONE:
                 raise Rejected(Code.CONFLICT, f"event {body['id']} is done")
             if not drop and is_unstarted(event.id):
-                raise Rejected(Code.CONFLICT, f"event {event.id} is a batch that has not started; to run it with the "
-                                              f"files that it has, use raftmft event close {event.id}")
+                raise Rejected(
+                    Code.CONFLICT,
+                    f"event {event.id} is a batch that has not started; to run it with the "
+                    f"files that it has, use raftmft event close {event.id}",
+                )
             if not drop and (errors := (await self._checks.retry([event]))[1]):
                 raise errors[0]
             return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
@@ -120,8 +187,11 @@ class EventsApi:
             before = 1 << 62
             while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
                 # A fragment or an incomplete batch is delivered only by its id, and so is a file that awaits a receipt.
-                whole = [event for event in page
-                         if not (event.is_provisional or is_unstarted(event.id) or event.blocked == AWAITING)]
+                whole = [
+                    event
+                    for event in page
+                    if not (event.is_provisional or is_unstarted(event.id) or event.blocked == AWAITING)
+                ]
                 ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(whole)
                 if not drop and state == FAILED and len(whole) < len(page):
                     skipped += len(page) - len(whole)
@@ -133,7 +203,7 @@ class EventsApi:
                 before = page[-1].id
         selected.sort(reverse=drop)  # so that a marker never runs between two entries, without its data
         for start in range(0, len(selected), MAX_RETRIED):
-            ids = tuple(selected[start:start + MAX_RETRIED])
+            ids = tuple(selected[start : start + MAX_RETRIED])
             count += (await self._epoch.value(EventRetry(ids, drop, call.actor)))["events"]
         if skipped:
             total = counted(skipped + count, "event")
@@ -153,15 +223,21 @@ class EventsApi:
     def _shown(self, event: Event) -> dict[str, Any]:
         member = self._machine.members.get(event.member)
         is_scheduled = event.due_ms and event.state == WAITING and event.delay_ms != HELD_MS and not event.awaits
-        return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
-                "actions_done": event.step, "attempts": event.attempts, "error": event.error,
-                "due": iso(event.due_ms) if is_scheduled else None,
-                "blocks": self._machine.events.order.blocked_by(event) if event.attempts else 0,
-                "waits_for": self._machine.events.blocker(event) or self._machine.outages.blocker(event, now_ms()),
-                "destination": label_of(event.destination) if event.state != DONE else "",
-                "progress": progress_text(event) or entry_progress(self._machine, event),
-                "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
-                "request": event.facts.get(REQUEST, ""),
-                "facts": placeholder_values(self._machine, event.rule,
-                                            event.facts | {ORIGINAL_TIME: event.facts["time"]}),
-                **batches.shown(self._machine, event, now_ms())}
+        return {
+            "id": event.id,
+            "rule": event.rule,
+            "state": event.state,
+            "member": member.name if member else "",
+            "actions_done": event.step,
+            "attempts": event.attempts,
+            "error": event.error,
+            "due": iso(event.due_ms) if is_scheduled else None,
+            "blocks": self._machine.events.order.blocked_by(event) if event.attempts else 0,
+            "waits_for": self._machine.events.blocker(event) or self._machine.outages.blocker(event, now_ms()),
+            "destination": label_of(event.destination) if event.state != DONE else "",
+            "progress": progress_text(event) or entry_progress(self._machine, event),
+            "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
+            "request": event.facts.get(REQUEST, ""),
+            "facts": placeholder_values(self._machine, event.rule, event.facts | {ORIGINAL_TIME: event.facts["time"]}),
+            **batches.shown(self._machine, event, now_ms()),
+        }

@@ -72,11 +72,21 @@ class RuleExpiries:
                 if (digest := hashlib.sha256(text.encode()).digest()) not in keys:
                     async with temporary_gpg("") as gpg:
                         keys[digest] = await gpg.show_keys(option, text)
-                found += [Expiry("pgp-key", "rule", rule, f"PGP key {key.key_id} ({action} {option}=)",
-                                 1000 * key.end_s(_CAPABILITIES[option]), fix, command) for key in keys[digest]]
+                found += [
+                    Expiry(
+                        "pgp-key",
+                        "rule",
+                        rule,
+                        f"PGP key {key.key_id} ({action} {option}=)",
+                        1000 * key.end_s(_CAPABILITIES[option]),
+                        fix,
+                        command,
+                    )
+                    for key in keys[digest]
+                ]
         return list(dict.fromkeys(found))
 
     def _actions(self, version: int) -> Iterator[dict[str, str]]:
-        for text, in self._machine.catalog.rows("SELECT spec FROM rule_specs WHERE version = ?", version):
+        for (text,) in self._machine.catalog.rows("SELECT spec FROM rule_specs WHERE version = ?", version):
             if (spec := json.loads(text)).get("enabled", True):
                 yield from (stored for actions in ACTION_LISTS for stored in spec.get(actions, ()))

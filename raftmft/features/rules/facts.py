@@ -18,6 +18,10 @@ def placeholder_values(machine: Machine, rule: str, facts: Facts) -> Facts:
     member = machine.members.get(facts.get("member", ""))
     return {name: facts.get(name, "") for name in PLACEHOLDERS} | {
         **{name: sanitized(facts.get(name, "")) for name in ("error", "detail") if "error" in facts},
-        "rule": rule, "time": time, "date": time[:10], "member": member.name if member else "",
+        "rule": rule,
+        "time": time,
+        "date": time[:10],
+        "member": member.name if member else "",
         "stem": facts["name"].rpartition(".")[0] or facts["name"],
-        "sent_name": min(facts.get(SENT_AS) or [facts["name"]], key=len)}
+        "sent_name": min(facts.get(SENT_AS) or [facts["name"]], key=len),
+    }

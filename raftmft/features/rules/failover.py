@@ -47,7 +47,7 @@ class EventFailover:
         event = slot.event
         if slot.target.name:
             return service_of(event.rule, "", slot.target)
-        actions = self._machine.rules.spec_of(event.version)["actions"][event.step:]
+        actions = self._machine.rules.spec_of(event.version)["actions"][event.step :]
         return service_of(event.rule, kind_of(actions[0]), slot.target) if actions else None
 
     async def hand_over(self, slot: Slot, service: Service | None, error: str, may_move: bool) -> bool:
@@ -57,8 +57,12 @@ class EventFailover:
             service = scanner_of(failure.rule)
         if not (service and isinstance(failure, Failed) and (failure.is_local or slot.result == UNREACHABLE)):
             return False
-        if failure.final or failure.retry_after_s or not may_move or (
-                service.kind == reachability.KIND and reachability.is_mount(self._machine, service.detail)):
+        if (
+            failure.final
+            or failure.retry_after_s
+            or not may_move
+            or (service.kind == reachability.KIND and reachability.is_mount(self._machine, service.detail))
+        ):
             return False
         own = self._failover.own(service)
         if own and not own.is_confirmed and self._store.get(slot.target.name).failures:
@@ -76,14 +80,22 @@ class EventFailover:
     async def move_retry(self, slot: Slot, service: Service) -> None:
         """Gives an event that keeps failing to the next member. It still waits for its delay."""
         event, name = self._machine.events.get(slot.event.id), slot.target.name
-        if (event is None or event.state != WAITING or not event.attempts or self._store.get(name).failures
-                or (event.attempts not in FIRST_MOVES and event.attempts % MOVE_EVERY)):
+        if (
+            event is None
+            or event.state != WAITING
+            or not event.attempts
+            or self._store.get(name).failures
+            or (event.attempts not in FIRST_MOVES and event.attempts % MOVE_EVERY)
+        ):
             return
         if self._store.needs_member(slot.target) and (slot.result != BROKEN or self._store.limit(name)):
             return
         failures = self._machine.local_failures.of_service(service.name)
-        others = [member for member in self._failover.candidates()
-                  if member not in failures or not failures[member].is_confirmed]
+        others = [
+            member
+            for member in self._failover.candidates()
+            if member not in failures or not failures[member].is_confirmed
+        ]
         if others:
             with suppress(RaftmftError):
                 await self._epoch.execute(PushHandOver(event.id, event.turn, self._me, others[0]))

@@ -58,8 +58,12 @@ GAUGES = {
 COUNTERS = {
     "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
 }
-_FROM_ATTENTION = {"events_overdue": "overdue-events", "inspections_stuck": "stuck-inspections",
-                   "inspectors_failing": "failing-inspectors", "batches_overdue": "overdue-batches"}
+_FROM_ATTENTION = {
+    "events_overdue": "overdue-events",
+    "inspections_stuck": "stuck-inspections",
+    "inspectors_failing": "failing-inspectors",
+    "batches_overdue": "overdue-batches",
+}
 """The metrics whose value is the count of an entry of `attention`, with that entry's kind."""
 
 
@@ -80,26 +84,56 @@ class RulesFeature(Feature):
         super().__init__(node)
         view, self._transfers = node.view, node.features.get(TransfersFeature).index
         self.checks = attention.rule_checks(node.state, node.settings)
-        self.inspector = InspectionRunner(node.me, node.state, node.epoch, node.vault, node.contents, node.settings,
-                                          lambda: [member.id for member in view.storing() if view.is_usable(member.id)])
+        self.inspector = InspectionRunner(
+            node.me,
+            node.state,
+            node.epoch,
+            node.vault,
+            node.contents,
+            node.settings,
+            lambda: [member.id for member in view.storing() if view.is_usable(member.id)],
+        )
         self.inspector.on_result = node.outages.inspected
         self.inspector.share_with_members(node.failover, node)
         self._expiries = RuleExpiries(self._machine, node.vault)
         mail = node.features.get(MailFeature)
         mail.mailer.link_action = partial(mail_servers.link_action, self._machine)
         mail.rules_using = mail_servers.rules_using_cluster_server
-        self._delivery = Delivery(node.me, node.state, Services(
-            self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
-            lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
-            mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over,
-            available=partial(available_members, view, node.driver, omits_draining=True), failover=node.failover)
+        self._delivery = Delivery(
+            node.me,
+            node.state,
+            Services(
+                self._machine,
+                node.epoch,
+                node.vault,
+                node.contents,
+                self.inspector,
+                node.settings,
+                lambda: node.space.volume([member.id for member in view.storing()], view.replicas()),
+                self._transfers,
+                mail.mailer,
+            ),
+            hand_over=node.features.get(ConnectionsFeature).mounts.hand_over,
+            available=partial(available_members, view, node.driver, omits_draining=True),
+            failover=node.failover,
+        )
         node.failover.checks[ACTION] = ActionChecks(node, mail.mailer).check
-        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries,
-                                        view.is_distant, node.features.get(ExpiringFeature).urgent)
+        self._scheduler = RuleScheduler(
+            self._machine,
+            node.epoch,
+            node.driver,
+            view.lost,
+            node.certificate_expiries,
+            view.is_distant,
+            node.features.get(ExpiringFeature).urgent,
+        )
 
     def tasks(self) -> list[Task]:
-        return [Task("rule-events", self._delivery.run), *self._scheduler.tasks(),
-                Task("inspections", self.inspector.run)]
+        return [
+            Task("rule-events", self._delivery.run),
+            *self._scheduler.tasks(),
+            Task("inspections", self.inspector.run),
+        ]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await self._expiries.find(search)
@@ -108,29 +142,44 @@ class RulesFeature(Feature):
         node = self._node
         state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
         reuse = ReuseChecks(self._machine, node.presence)
-        return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers,
-                          node.features.kinds, self.checks.problems).operations(),
-                *EventsApi(state, epoch, reuse, reader, self._transfers).operations(),
-                *InspectionApi(state, epoch, reuse).operations(),
-                *ResendApi(state, epoch, self._transfers, node.presence).operations(),
-                *RuleRuns(self._machine, epoch).operations(),
-                *RulePreviews(state, epoch).operations()]
+        return [
+            *RulesApi(
+                state,
+                epoch,
+                node.vault,
+                reader,
+                node.settings,
+                self._transfers,
+                node.features.kinds,
+                self.checks.problems,
+            ).operations(),
+            *EventsApi(state, epoch, reuse, reader, self._transfers).operations(),
+            *InspectionApi(state, epoch, reuse).operations(),
+            *ResendApi(state, epoch, self._transfers, node.presence).operations(),
+            *RuleRuns(self._machine, epoch).operations(),
+            *RulePreviews(state, epoch).operations(),
+        ]
 
     def broken(self) -> list[BrokenRule]:
         """Returns the rules that cannot run as configured. Those that affect an inspection come first."""
         return sorted(self.checks.problems().values(), key=lambda rule: not rule.affects_inspection)
 
     def attention(self, now_ms: int) -> list[Entry]:
-        return [*attention.entries(self._machine, self._node.outages, self.broken(), now_ms),
-                *batches.overdue(self._machine, now_ms)]
+        return [
+            *attention.entries(self._machine, self._node.outages, self.broken(), now_ms),
+            *batches.overdue(self._machine, now_ms),
+        ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         held = HeldDestinations(self._machine, now_ms())
-        return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
-                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
-                "events_in_outage": held.waiting(held.down).total(), "destinations_down": len(held.down),
-                "connections_paused": len(held.paused),
-                **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
-                "inspector_failures": self._node.outages.inspector_failures,
-                "rules_broken": len(status["broken_rules"]),
-                "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"])}
+        return {
+            **{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
+            "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
+            "events_in_outage": held.waiting(held.down).total(),
+            "destinations_down": len(held.down),
+            "connections_paused": len(held.paused),
+            **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
+            "inspector_failures": self._node.outages.inspector_failures,
+            "rules_broken": len(status["broken_rules"]),
+            "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
+        }

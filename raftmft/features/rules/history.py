@@ -22,13 +22,27 @@ def attempts_of(audit: AuditLog, event: Event) -> list[dict[str, Any]]:
     cause = event.facts["index"]
     recent = max(cause - 1, audit.last_index - MAX_SEARCHED_ENTRIES)
     ranges = [(recent, END), (cause - 1, min(cause + MAX_SEARCHED_ENTRIES, recent + 1))]
-    records = (record for after, before in ranges for record in audit.records(AuditQuery(
-        f"rule:{event.rule}", ACTION, contains=f"event {event.id} of index ", after=after, before=before),
-        backward=True))
+    records = (
+        record
+        for after, before in ranges
+        for record in audit.records(
+            AuditQuery(
+                f"rule:{event.rule}", ACTION, contains=f"event {event.id} of index ", after=after, before=before
+            ),
+            backward=True,
+        )
+    )
     attempts = []
     for record in islice(records, MAX_ATTEMPTS):
         if (step := ActionStep.parse(record["target"])) is not None and step.event == event.id:
             name = f" ({record['path'].rpartition('/')[2]})" if "batch" in event.facts and step.cause != cause else ""
-            attempts.append({"time": iso(record["time"]), "step": step.step, "attempt": step.attempt,
-                             "action": step.action + name, **ActionResult.parse(record["outcome"])._asdict()})
+            attempts.append(
+                {
+                    "time": iso(record["time"]),
+                    "step": step.step,
+                    "attempt": step.attempt,
+                    "action": step.action + name,
+                    **ActionResult.parse(record["outcome"])._asdict(),
+                }
+            )
     return attempts[::-1]

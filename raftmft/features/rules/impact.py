@@ -19,8 +19,11 @@ from raftmft.text.display import counted
 
 def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Returns a sentence for each rule that names a user, group or folder, or only their number for a manager."""
-    sentences = [sentence for rule in RuleStore(view.catalog).containing(plain_part(name))
-                 for sentence in rules_naming({rule.name: rule.spec}, kind, name, view.catalog.has)]
+    sentences = [
+        sentence
+        for rule in RuleStore(view.catalog).containing(plain_part(name))
+        for sentence in rules_naming({rule.name: rule.spec}, kind, name, view.catalog.has)
+    ]
     if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'rule')}; ask an administrator to check the rules."]
     return [f"{sentence[0].upper()}{sentence[1:]}." for sentence in sentences]
@@ -35,9 +38,11 @@ async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_
 def _add_events(impact: Impact, view: StateView, pause: Pause, drop_events: bool) -> None:
     old = dict(view.rows(f"SELECT rule, count(*) FROM {pause.droppable_events(view.level)} GROUP BY rule"))
     if mixed := view.total("events WHERE state = 'waiting' AND id <= ?", pause.last_event).number - sum(old.values()):
-        impact.warnings.append(f"Keeps {counted(mixed, 'batch event')} with files from both the backup and the time "
-                               "since the restore. The old cluster may have delivered the former; see raftmft event "
-                               "list --waiting.")
+        impact.warnings.append(
+            f"Keeps {counted(mixed, 'batch event')} with files from both the backup and the time "
+            "since the restore. The old cluster may have delivered the former; see raftmft event "
+            "list --waiting."
+        )
     new = view.total("events WHERE state = 'waiting' AND id > ?", pause.last_event).number
     sources = ["the cluster's own mail" if rule == MAIL else rule for rule in old]
     events = f"{counted(sum(old.values()), 'event')} from the backup ({some_of(sources)})"
@@ -46,8 +51,10 @@ def _add_events(impact: Impact, view: StateView, pause: Pause, drop_events: bool
         impact.lines.append(f"Drops {events}.")
     elif old:
         impact.count("repeated_events", Amount(sum(old.values())))
-        impact.warnings.append(f"Delivers {events}, which the old cluster may have delivered already. To drop events "
-                               "from the backup instead, add --drop-events.")
+        impact.warnings.append(
+            f"Delivers {events}, which the old cluster may have delivered already. To drop events "
+            "from the backup instead, add --drop-events."
+        )
     if new:
         impact.lines.append(f"Delivers {counted(new, 'event')} from the time since the restore.")
 
@@ -65,5 +72,6 @@ async def _add_schedules(impact: Impact, machine: Machine, pause: Pause, drop_ev
             elif drop_events:
                 impact.lines.append(f"Skips {what}.")
             else:
-                impact.warnings.append(f"Starts {what}, which the old cluster may have run already. To skip it, add "
-                                       "--drop-events.")
+                impact.warnings.append(
+                    f"Starts {what}, which the old cluster may have run already. To skip it, add --drop-events."
+                )

@@ -22,11 +22,16 @@ SOURCE, RESULT = "source", "result"
 CONVERSIONS = ("encrypt", "decrypt", "zip", "convert", "command")
 RESULT_NEEDS = {"command": "to"}
 """The conversions that have a result only if an option is given."""
-TAKES_RESULT_OF = {**dict.fromkeys(("push", "command", "zip", "unzip", "convert"), CONVERSIONS),
-                   "encrypt": ("decrypt", "zip", "convert", "command")}
+TAKES_RESULT_OF = {
+    **dict.fromkeys(("push", "command", "zip", "unzip", "convert"), CONVERSIONS),
+    "encrypt": ("decrypt", "zip", "convert", "command"),
+}
 PRODUCERS = (*CONVERSIONS, "unzip")
-TAKES_PRIVATE_RESULT_OF = {**{name: (*producers, "unzip") for name, producers in TAKES_RESULT_OF.items()},
-                           "decrypt": ("unzip", "convert", "command", "decrypt"), "copy": PRODUCERS}
+TAKES_PRIVATE_RESULT_OF = {
+    **{name: (*producers, "unzip") for name, producers in TAKES_RESULT_OF.items()},
+    "decrypt": ("unzip", "convert", "command", "decrypt"),
+    "copy": PRODUCERS,
+}
 TAKES_UNUSED_RESULT = ("move", "rename")
 _OWN_NAME = re.compile(r"/$|\{\{\s*(name|stem|sent_name|path|file|digest)\b")
 Step = tuple[str, Options]
@@ -49,14 +54,25 @@ def input_steps(steps: Sequence[Step], private: Collection[int] = ()) -> list[in
             raise Invalid(f"{name}: file must be {SOURCE} or {RESULT}", "file", at + 1)
         producers = {SOURCE: (), RESULT: CONVERSIONS}.get(choice, TAKES_RESULT_OF.get(name, ()))
         private_producers = {SOURCE: (), RESULT: PRODUCERS}.get(choice, TAKES_PRIVATE_RESULT_OF.get(name, ()))
-        taken = [number for number, earlier in enumerate(steps[:at], 1) if (
-            earlier[0] in private_producers if number in private else earlier[0] in producers and has_result(*earlier))]
+        taken = [
+            number
+            for number, earlier in enumerate(steps[:at], 1)
+            if (
+                earlier[0] in private_producers
+                if number in private
+                else earlier[0] in producers and has_result(*earlier)
+            )
+        ]
         if name == "copy" and taken:  # after `decrypt, encrypt to=`, it must not get the clear text
             taken += [number for number, earlier in enumerate(steps[:at], 1) if has_result(*earlier)]
         found.append(max(taken, default=0))
         if choice == RESULT and not found[-1]:
-            raise Invalid(f"{name}: file={RESULT} needs an earlier step that writes one file: encrypt, decrypt, zip, "
-                          "convert or command to=", "file", at + 1)
+            raise Invalid(
+                f"{name}: file={RESULT} needs an earlier step that writes one file: encrypt, decrypt, zip, "
+                "convert or command to=",
+                "file",
+                at + 1,
+            )
     for at, (name, options) in enumerate(steps):
         latest = max((number for number in private if number <= at), default=0)
         if name in TAKES_UNUSED_RESULT and not options["file"] and latest not in _used(steps, found):
@@ -64,15 +80,22 @@ def input_steps(steps: Sequence[Step], private: Collection[int] = ()) -> list[in
     unused = [step for step in private if step not in _used(steps, found)]
     for at, (name, options) in enumerate(steps):
         if unused and name == "delete" and not options["file"]:
-            raise Invalid(f"delete would lose the file, because no step uses the private result of step {unused[0]}; "
-                          f"add to= to that step, or file={SOURCE} to confirm", "file", at + 1)
+            raise Invalid(
+                f"delete would lose the file, because no step uses the private result of step {unused[0]}; "
+                f"add to= to that step, or file={SOURCE} to confirm",
+                "file",
+                at + 1,
+            )
     return found
 
 
 def _used(steps: Sequence[Step], inputs: Sequence[int]) -> set[int]:
     """The steps whose result another step delivers or converts."""
-    return {source for (name, _), source in zip(steps, inputs, strict=True)
-            if name in (*TAKES_PRIVATE_RESULT_OF, *TAKES_UNUSED_RESULT)}
+    return {
+        source
+        for (name, _), source in zip(steps, inputs, strict=True)
+        if name in (*TAKES_PRIVATE_RESULT_OF, *TAKES_UNUSED_RESULT)
+    }
 
 
 def is_unpacked(steps: Sequence[Step], inputs: Sequence[int], step: int) -> bool:
@@ -92,21 +115,35 @@ def warnings(steps: Sequence[Step], private: Collection[int] = ()) -> list[str]:
     about private results that would be lost.
     """
     inputs = input_steps(steps, private)
-    lines = [f"no step uses the private result of step {step} ({steps[step - 1][0]}), so it is lost; add to= to keep "
-             "it, or add a step that delivers it" for step in private if step not in _used(steps, inputs)]
+    lines = [
+        f"no step uses the private result of step {step} ({steps[step - 1][0]}), so it is lost; add to= to keep "
+        "it, or add a step that delivers it"
+        for step in private
+        if step not in _used(steps, inputs)
+    ]
     for at, (name, options) in enumerate(steps):
         earlier = [] if options["file"] else [one for step, (one, _) in enumerate(steps[:at], 1) if step not in private]
         to = options.get("to", "")
         if name in FOR_EACH_FILE and to and not _OWN_NAME.search(to) and is_unpacked(steps, inputs, inputs[at]):
             lines.append(f"step {at + 1} ({name}) gives all unpacked files the same name; end to= with a slash")
         if name in ("copy", "move") and "encrypt" in earlier and not inputs[at]:
-            lines.append(f"step {at + 1} ({name}) gets the source file, not the encrypted one; add file={RESULT} for "
-                         f"that, or file={SOURCE} to confirm")
-        if name == "copy" and not options["file"] and inputs[at] in private and any(
-                other != "copy" and source == inputs[at] for (other, _), source in zip(steps, inputs, strict=True)):
-            lines.append(f"step {at + 1} (copy) publishes the private result of step {inputs[at]}; add file={SOURCE} "
-                         f"to copy the source file, or file={RESULT} to confirm")
+            lines.append(
+                f"step {at + 1} ({name}) gets the source file, not the encrypted one; add file={RESULT} for "
+                f"that, or file={SOURCE} to confirm"
+            )
+        if (
+            name == "copy"
+            and not options["file"]
+            and inputs[at] in private
+            and any(other != "copy" and source == inputs[at] for (other, _), source in zip(steps, inputs, strict=True))
+        ):
+            lines.append(
+                f"step {at + 1} (copy) publishes the private result of step {inputs[at]}; add file={SOURCE} "
+                f"to copy the source file, or file={RESULT} to confirm"
+            )
         if name in TAKES_RESULT_OF and "unzip" in earlier:
-            lines.append(f"step {at + 1} ({name}) does not get the unpacked files; add a rule on uploads to their "
-                         "folder for that, or set file= to confirm")
+            lines.append(
+                f"step {at + 1} ({name}) does not get the unpacked files; add a rule on uploads to their "
+                "folder for that, or set file= to confirm"
+            )
     return lines

@@ -81,8 +81,16 @@ class InspectionRunner:
     when their failure makes a waiting client's upload fail.
     """
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
-                 settings: Settings, living: Callable[[], list[str]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        vault: Vault,
+        contents: Contents,
+        settings: Settings,
+        living: Callable[[], list[str]],
+    ) -> None:
         self._me, self._machine, self._epoch, self._living = me, state.machine, epoch, living
         self._vault, self._contents, self._settings = vault, contents, settings
         self._slots: WeakValueDictionary[str, trio.CapacityLimiter] = WeakValueDictionary()
@@ -138,8 +146,12 @@ class InspectionRunner:
                 self._backoff = {number: when for number, when in self._backoff.items() if number in owners}
                 for number, member in owners.items():
                     owner = member if member in living or not living else living[number % len(living)]
-                    if (owner == self._me and number not in self._running and len(self._running) < MAX_RUNNING
-                            and self._backoff.get(number, (0, now))[1] <= now):
+                    if (
+                        owner == self._me
+                        and number not in self._running
+                        and len(self._running) < MAX_RUNNING
+                        and self._backoff.get(number, (0, now))[1] <= now
+                    ):
                         self._running.add(number)
                         nursery.start_soon(self._inspect_pending, number)
                 await trio.sleep(PAUSE_S)
@@ -207,11 +219,17 @@ class InspectionRunner:
         if read:
             return await self._delegated.run_here(scanner_of(rule.name), here)
         content = case.content
-        args = {"rule": rule.name, "version": rule.version, "facts": json.dumps(case.facts), "is_awaited": is_awaited,
-                "content": [content.size, content.depth, content.ids]}
+        args = {
+            "rule": rule.name,
+            "version": rule.version,
+            "facts": json.dumps(case.facts),
+            "is_awaited": is_awaited,
+            "content": [content.size, content.depth, content.ids],
+        }
         limit_s = sum(_timeout_s(action["line"]) for action in rule.spec["actions"])
-        return await self._delegated.run(scanner_of(rule.name), args,
-                                         limit_s * (1 if is_awaited else PENDING_TIMEOUTS), here)
+        return await self._delegated.run(
+            scanner_of(rule.name), args, limit_s * (1 if is_awaited else PENDING_TIMEOUTS), here
+        )
 
     async def _scan_for_member(self, args: dict[str, Any]) -> tuple[bool, str]:
         rule = self._machine.rules.all.get(args["rule"])
@@ -240,8 +258,18 @@ class InspectionRunner:
         kind = INSPECTORS[name]
         assert kind.perform is not None
         key = f"{machine.settings.cluster_id[:12]}-inspect-{secrets.token_hex(8)}"
-        facts = placeholder_values(machine, rule.name, {
-            **case.facts, "event": INSPECT, "key": key, "index": machine.applied, "time": now_ms(), "member": self._me})
+        facts = placeholder_values(
+            machine,
+            rule.name,
+            {
+                **case.facts,
+                "event": INSPECT,
+                "key": key,
+                "index": machine.applied,
+                "time": now_ms(),
+                "member": self._me,
+            },
+        )
         job = Job(key, facts, machine, self._settings, read or partial(self._contents.read, case.content), _no_write)
         limit_s = duration_of(options["timeout"])
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
@@ -249,8 +277,9 @@ class InspectionRunner:
                 with trio.move_on_after(limit_s):
                     await kind.perform(options, job)
                     return
-        raise Failed(f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=",
-                     unavailable=True)
+        raise Failed(
+            f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=", unavailable=True
+        )
 
     def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
         slots = self._slots.setdefault(rule.name, trio.CapacityLimiter(1))

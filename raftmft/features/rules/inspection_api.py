@@ -28,12 +28,33 @@ class InspectionApi:
         """Returns the operations."""
         which = (Field("id", "whole", "the pending file's id", required=True, low=1, high=1 << 53),)
         return [
-            Operation("GET", f"{V1}/inspections", "List the files that are pending inspection, oldest first",
-                      self._list, {"held": [PENDING], "total": int}, query=(limit_field("files", 100),)),
-            Operation("POST", f"{V1}/inspections/release", "Publish a pending file without waiting for its inspection",
-                      partial(self._decide, True), {"id": int}, ADMIN, body=which),
-            Operation("POST", f"{V1}/inspections/drop", "Delete a file that is pending inspection",
-                      partial(self._decide, False), {"id": int}, ADMIN, body=which)]
+            Operation(
+                "GET",
+                f"{V1}/inspections",
+                "List the files that are pending inspection, oldest first",
+                self._list,
+                {"held": [PENDING], "total": int},
+                query=(limit_field("files", 100),),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/inspections/release",
+                "Publish a pending file without waiting for its inspection",
+                partial(self._decide, True),
+                {"id": int},
+                ADMIN,
+                body=which,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/inspections/drop",
+                "Delete a file that is pending inspection",
+                partial(self._decide, False),
+                {"id": int},
+                ADMIN,
+                body=which,
+            ),
+        ]
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -48,5 +69,12 @@ class InspectionApi:
 
     def _shown(self, row: PendingFile) -> dict[str, Any]:
         case = self._inspection.case_of_pending(row)
-        return {"id": row.id, "user": row.user, "file": case.facts["file"] or case.facts["path"], "size": row.size,
-                "since": iso(row.since_ms), "rules": [rule.name for rule in case.rules], "error": row.error}
+        return {
+            "id": row.id,
+            "user": row.user,
+            "file": case.facts["file"] or case.facts["path"],
+            "size": row.size,
+            "since": iso(row.since_ms),
+            "rules": [rule.name for rule in case.rules],
+            "error": row.error,
+        }

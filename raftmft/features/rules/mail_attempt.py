@@ -65,8 +65,16 @@ class MessageAttempt:
         letter = template(Draft(message.values, secret, message.expires_ms, site_of(self._machine)))
         # Mailboxes discard a second message with the same ID, so one that was replaced in the queue gets another.
         key = json.dumps([self._event.facts["key"], self._event.facts["time"], message.values], sort_keys=True)
-        self.answer = sanitized(await self._mailer.send(message.template, letter, message.to, secret=secret,
-                                                        key=key + message.sealed.hex(), connected=self.on_connected))
+        self.answer = sanitized(
+            await self._mailer.send(
+                message.template,
+                letter,
+                message.to,
+                secret=secret,
+                key=key + message.sealed.hex(),
+                connected=self.on_connected,
+            )
+        )
 
     def sanitized(self, text: str) -> str:
         """Returns a text about this attempt for the audit log. The mailer has already removed the secrets."""

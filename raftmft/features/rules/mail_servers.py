@@ -21,6 +21,12 @@ def link_action(machine: Machine, vault: Sealer | None) -> dict[str, str] | None
 def rules_using_cluster_server(view: StateView) -> list[str]:
     """Returns the names of the enabled rules that need the cluster's mail server."""
     store = RuleStore(view.catalog)
-    return sorted({rule.name for start in ('"mail ', '"report ') for rule in store.containing(start)
-                   if rule.spec["enabled"] and any(Action.parse(one["line"]).uses_cluster_mail
-                                                   for one in all_actions(rule.spec))})
+    return sorted(
+        {
+            rule.name
+            for start in ('"mail ', '"report ')
+            for rule in store.containing(start)
+            if rule.spec["enabled"]
+            and any(Action.parse(one["line"]).uses_cluster_mail for one in all_actions(rule.spec))
+        }
+    )

@@ -31,8 +31,10 @@ def mdn_server_of(name: str, machine: Machine, vault: specs.Opener) -> Endpoint:
     """
     partner = machine.as2.profiles.partner(name)
     if partner is None or not partner.mdn_url:
-        raise Failed(f"the AS2 partner {name} no longer has an MDN URL; set --mdn-url and retry the event, or drop it",
-                     final=True)
+        raise Failed(
+            f"the AS2 partner {name} no longer has an MDN URL; set --mdn-url and retry the event, or drop it",
+            final=True,
+        )
     server = urls.web_server_of(partner.mdn_url)
     for connection in filter(None, map(machine.connections.get, machine.as2.profiles.used_by(PARTNER, name))):
         other = urls.server_of(connection.spec)
@@ -72,6 +74,10 @@ class MdnAttempt:
         if is_connected:
             self.on_connected()
         if fault:
-            raise Failed(safe_text(text, endpoint), retry_after_s=delay_s, unavailable=fault == Fault.SERVER,
-                         login_refused=fault == Fault.LOGIN)
+            raise Failed(
+                safe_text(text, endpoint),
+                retry_after_s=delay_s,
+                unavailable=fault == Fault.SERVER,
+                login_refused=fault == Fault.LOGIN,
+            )
         self.answer = text

@@ -39,12 +39,27 @@ KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
 _BATCH_PLACEHOLDER = re.compile(r"\{\{\s*(batch|count|names)\s*\}\}")
 MAX_RULE_BYTES = 128 << 10
-_CONDITIONS = ("users", "groups", "folders", "path", "names", "exclude", "min_bytes", "max_bytes", "networks",
-               "protocols")
-_KNOWN_TO = {SCHEDULE: (), "member-down": (), BACKUP_FAILED: (), "expiry": ("users", "groups"),
-             **dict.fromkeys((FILE_MISSED, FILE_LATE), ("users", "groups", "folders")),
-             **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks", "protocols")),
-             INSPECT: _CONDITIONS[:-1]}
+_CONDITIONS = (
+    "users",
+    "groups",
+    "folders",
+    "path",
+    "names",
+    "exclude",
+    "min_bytes",
+    "max_bytes",
+    "networks",
+    "protocols",
+)
+_KNOWN_TO = {
+    SCHEDULE: (),
+    "member-down": (),
+    BACKUP_FAILED: (),
+    "expiry": ("users", "groups"),
+    **dict.fromkeys((FILE_MISSED, FILE_LATE), ("users", "groups", "folders")),
+    **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks", "protocols")),
+    INSPECT: _CONDITIONS[:-1],
+}
 """The conditions that can apply to each trigger that has no file, and to inspection, which does not depend on the
 protocol so that a user cannot avoid it by choosing another.
 """
@@ -57,8 +72,9 @@ def _protocols(text: str) -> str:
 
 
 # Unlike in other lists of names, an empty name is kept: dropping it could empty the condition, which then matches all.
-_Names = Annotated[list[Text], Field(max_length=MAX_TEXTS),
-                   values.from_texts(lambda texts: sorted(set(map(composed, texts))))]
+_Names = Annotated[
+    list[Text], Field(max_length=MAX_TEXTS), values.from_texts(lambda texts: sorted(set(map(composed, texts))))
+]
 
 
 def _restorable(text: str) -> str:
@@ -76,58 +92,87 @@ class Rule(Resource):
     unknown: ClassVar[str] = "a rule has no field"
 
     on: Annotated[_Names, Form("choices", choices=tuple(TRIGGERS)), REQUIRED] = Field(
-        [], description=f"the triggers: one or more of {', '.join(TRIGGERS)}")
+        [], description=f"the triggers: one or more of {', '.join(TRIGGERS)}"
+    )
     enabled: Annotated[Flag, Form(otherwise="--disabled")] = Field(
-        True, description="whether the rule is active; default: true")
+        True, description="whether the rule is active; default: true"
+    )
     users: Annotated[_Names, picker("users", "--user {}"), ADVANCED] = Field(
-        [], description="apply the rule only to these users")
+        [], description="apply the rule only to these users"
+    )
     groups: Annotated[_Names, picker("groups", "--group {}"), ADVANCED] = Field(
-        [], description="apply the rule only to members of these groups")
+        [], description="apply the rule only to members of these groups"
+    )
     folders: Annotated[_Names, picker("folders", "--folder {}")] = Field(
-        [], description="apply the rule only to files in these shared folders")
+        [], description="apply the rule only to files in these shared folders"
+    )
     path: selection.SelectedPath = Field(
-        "", description=f"apply the rule only in this directory and its subdirectories: {selection.PATH_HELP}")
+        "", description=f"apply the rule only in this directory and its subdirectories: {selection.PATH_HELP}"
+    )
     names: values.Patterns = Field("", description="apply the rule only to matching file names, like *.csv,!tmp*")
     exclude: selection.Exclusions = Field([], description=selection.EXCLUDE_HELP)
     min_bytes: Annotated[Size, Form(option="--min-size {}"), ADVANCED] = Field(
-        0, description="apply the rule only to files of at least this size")
+        0, description="apply the rule only to files of at least this size"
+    )
     max_bytes: Annotated[Size, Form(option="--max-size {}"), ADVANCED] = Field(
-        0, description="apply the rule only to files of at most this size; 0 means no limit")
+        0, description="apply the rule only to files of at most this size; 0 means no limit"
+    )
     networks: Annotated[values.Networks, ADVANCED] = Field(
-        "", description="apply the rule only to clients from these networks")
+        "", description="apply the rule only to clients from these networks"
+    )
     protocols: Annotated[Text, values.from_text(_protocols, values.STRINGS), Form(emptied="none"), ADVANCED] = Field(
-        "", description="apply the rule only to clients that use one of these protocols, like https")
-    actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
-                       Form(option="--do {}"), REQUIRED] = Field(
-        [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
-    on_failure: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
-                          Form(option="--on-failure {}"), ADVANCED] = Field(
-        [], description="the actions that run when an event has failed, each like: move to=/:errors/")
+        "", description="apply the rule only to clients that use one of these protocols, like https"
+    )
+    actions: Annotated[
+        list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]],
+        values.from_texts(list),
+        Form(option="--do {}"),
+        REQUIRED,
+    ] = Field(
+        [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in"
+    )
+    on_failure: Annotated[
+        list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]],
+        values.from_texts(list),
+        Form(option="--on-failure {}"),
+        ADVANCED,
+    ] = Field([], description="the actions that run when an event has failed, each like: move to=/:errors/")
     schedule: Annotated[ScheduleText, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
     batch_marker: Annotated[values.Patterns, ADVANCED] = Field(
-        "", description="collect each directory's files into one event until a file with such a name arrives, like "
-        "*.done")
+        "",
+        description="collect each directory's files into one event until a file with such a name arrives, like *.done",
+    )
     batch_schedule: Annotated[ScheduleText, ADVANCED] = Field(
-        "", description=f"collect each directory's files into one event until these times: {FORMS}")
+        "", description=f"collect each directory's files into one event until these times: {FORMS}"
+    )
     order: Annotated[Literal["session", "sender"], values.from_text(str.lower)] = Field(
-        "session", description="whose events run in the order of their arrival: those of one session, or all of one "
-        "sender; default: session")
+        "session",
+        description="whose events run in the order of their arrival: those of one session, or all of one "
+        "sender; default: session",
+    )
     results: Annotated[Literal["visible", "private"], values.from_text(str.lower)] = Field(
-        "visible", description="whether a result without to= is stored beside its source, or is private to its event "
-        "and deleted when that ends; default: visible")
+        "visible",
+        description="whether a result without to= is stored beside its source, or is private to its event "
+        "and deleted when that ends; default: visible",
+    )
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
-        100, description="the maximum number of attempts for an action; default: 100")
+        100, description="the maximum number of attempts for an action; default: 100"
+    )
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(
-        8, description="the number of this rule's events that each member processes concurrently; default: 8")
+        8, description="the number of this rule's events that each member processes concurrently; default: 8"
+    )
     restorable: Annotated[Text, values.from_text(_restorable), ADVANCED] = Field(
-        DEFAULT_PERIOD, description="how long a file that the rule deletes or replaces after a download stays in the "
-        f"trash, like 30d, or {NO_PERIOD}; default: {DEFAULT_PERIOD}")
+        DEFAULT_PERIOD,
+        description="how long a file that the rule deletes or replaces after a download stays in the "
+        f"trash, like 30d, or {NO_PERIOD}; default: {DEFAULT_PERIOD}",
+    )
     note: Annotated[Text, ADVANCED] = Field("", description="a one-line comment")
     hold: Annotated[Flag, Form(otherwise="--wait"), ADVANCED] = Field(
-        False, description="for the trigger inspect: the client does not wait, and the file is pending until inspected")
-    quarantine: Annotated[Text, AfterValidator(lambda name: "" if name == "none" else composed(name)),
-                          picker("folders"), ADVANCED] = Field(
-        "", description="for the trigger inspect: the shared folder that receives refused files")
+        False, description="for the trigger inspect: the client does not wait, and the file is pending until inspected"
+    )
+    quarantine: Annotated[
+        Text, AfterValidator(lambda name: "" if name == "none" else composed(name)), picker("folders"), ADVANCED
+    ] = Field("", description="for the trigger inspect: the shared folder that receives refused files")
 
 
 class Action(NamedTuple):
@@ -143,8 +188,9 @@ class Action(NamedTuple):
             name, *words = shlex.split(line)
             given = dict(word.split("=", 1) for word in words)
         except ValueError:
-            raise ValueError("an action is a name followed by options like to=/:done/; quote values that contain "
-                             "spaces") from None
+            raise ValueError(
+                "an action is a name followed by options like to=/:done/; quote values that contain spaces"
+            ) from None
         if name not in KINDS:
             raise ValueError(f"there is no action '{clipped(name, 32)}'; the actions are {', '.join(KINDS)}")
         if len(given) < len(words):
@@ -184,14 +230,19 @@ class Action(NamedTuple):
         """Returns all options, with their defaults. Raises ValueError if one is unknown or missing."""
         known = {**self.kind.options, "file": "", "timeout": f"{self.kind.timeout_s}s"}
         if unknown := sorted(self.given.keys() - known.keys()):
-            raise ValueError(f"{self.name} has no option '{clipped(unknown[0], 32)}'; its options are "
-                             f"{', '.join(known)}")
+            raise ValueError(
+                f"{self.name} has no option '{clipped(unknown[0], 32)}'; its options are {', '.join(known)}"
+            )
         replaced = {option: other for option, other in self.kind.replaced_by.items() if self.given.get(other)}
         if both := [option for option in replaced if self.given.get(option)]:
-            raise Invalid(f"{self.name}: {both[0]}= cannot be combined with {replaced[both[0]]}=; omit one of them",
-                          both[0])
-        if lacking := [option for option, default in known.items()
-                       if default is None and not self.given.get(option) and option not in replaced]:
+            raise Invalid(
+                f"{self.name}: {both[0]}= cannot be combined with {replaced[both[0]]}=; omit one of them", both[0]
+            )
+        if lacking := [
+            option
+            for option, default in known.items()
+            if default is None and not self.given.get(option) and option not in replaced
+        ]:
             raise Invalid(f"{self.name} needs {lacking[0]}=", lacking[0])
         options = {option: self.given.get(option, default or "") for option, default in known.items()}
         if self.result_name and self.given.get("to"):
@@ -242,17 +293,20 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
     for trigger in spec["on"]:
         for condition in _CONDITIONS:
             if spec[condition] and condition not in conditions_of(trigger):
-                raise Invalid(f"the condition {condition} does not apply to the trigger {trigger}; use two rules",
-                              condition)
+                raise Invalid(
+                    f"the condition {condition} does not apply to the trigger {trigger}; use two rules", condition
+                )
         for step, action in enumerate(actions, 1):
             if action.name == "report" and trigger != SCHEDULE:
-                raise Invalid("report works only with the trigger schedule; give --schedule and no other trigger",
-                              step=step)
+                raise Invalid(
+                    "report works only with the trigger schedule; give --schedule and no other trigger", step=step
+                )
             if action.name == "command" and (action.given.get("to") or action.result_name) and trigger not in WITH_FILE:
                 raise Invalid(f"command: to= works only with the triggers {', '.join(WITH_FILE)}", "to", step)
             if action.kind.needs_file and trigger not in WITH_FILE:
-                raise Invalid(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one",
-                              step=step)
+                raise Invalid(
+                    f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one", step=step
+                )
 
 
 def _check_inspection(spec: Fields, names: set[str]) -> None:
@@ -260,11 +314,16 @@ def _check_inspection(spec: Fields, names: set[str]) -> None:
         if spec["hold"] or spec["quarantine"] or names - ACTIONS.keys():
             raise ValueError("--hold, --quarantine, http and icap are only for rules with --on inspect")
     elif len(spec["on"]) > 1 or names - INSPECTORS.keys():
-        raise ValueError(f"a rule with --on inspect can have no other trigger, and only the actions "
-                         f"{', '.join(INSPECTORS)}; use two rules")
+        raise ValueError(
+            f"a rule with --on inspect can have no other trigger, and only the actions "
+            f"{', '.join(INSPECTORS)}; use two rules"
+        )
     elif spec.get("on_failure"):
-        raise Invalid("a rule with --on inspect has no failure actions; use --quarantine, or a rule with --on "
-                      "upload-failed", "on_failure")
+        raise Invalid(
+            "a rule with --on inspect has no failure actions; use --quarantine, or a rule with --on upload-failed",
+            "on_failure",
+        )
     elif spec["quarantine"] in spec["folders"] or owner_of(spec["path"]) == (FOLDER, spec["quarantine"]):
-        raise Invalid("the quarantine is one of the folders that the rule inspects; use a separate folder",
-                      "quarantine")
+        raise Invalid(
+            "the quarantine is one of the folders that the rule inspects; use a separate folder", "quarantine"
+        )

@@ -31,8 +31,10 @@ def rules_of(view: StateView, user: str) -> dict[str, str]:
     folders = places.folders if len(places.folders) <= MAX_SEARCHED_FOLDERS else [""]
     texts = [plain_part(user), *(f"/:{name}" if plain_part(name) == name else "/:" for name in folders)]
     select = "SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE "
-    rows = [*view.rows(select + " OR ".join(["instr(spec, ?)"] * len(texts)), *texts),
-            *view.rows(select + "name IN (SELECT value FROM json_each(?))", json.dumps(_indexed(view, places)))]
+    rows = [
+        *view.rows(select + " OR ".join(["instr(spec, ?)"] * len(texts)), *texts),
+        *view.rows(select + "name IN (SELECT value FROM json_each(?))", json.dumps(_indexed(view, places))),
+    ]
     reasons = {}
     for name, text in dict(rows).items():
         spec = json.loads(text)
@@ -50,9 +52,12 @@ def _indexed(view: StateView, places: UserPlaces) -> list[str]:
     registry = RuleRegistry(context.state, context.settings, view.fs.namespace.profiles, context.audit)
     senders = [("user", places.user), *(("group", group) for group in places.groups)]
     bases = [*senders, *(("", "", folder) for folder in ("", *places.folders))]
-    return [name for trigger, base in product(filter(registry.has, TRIGGERS), bases)
-            for scope in (scope_of(trigger, *base), *registry.lookup.scopes_below(scope_of(trigger, *base, "")))
-            for name in registry.lookup.names(scope)]
+    return [
+        name
+        for trigger, base in product(filter(registry.has, TRIGGERS), bases)
+        for scope in (scope_of(trigger, *base), *registry.lookup.scopes_below(scope_of(trigger, *base, "")))
+        for name in registry.lookup.names(scope)
+    ]
 
 
 def _triggered(spec: Spec, places: UserPlaces) -> str:

@@ -30,11 +30,20 @@ class RulePreviews(Previews):
         """Returns the operations."""
         return [
             self._route("rule remove", ADMIN, self._rule_remove, name_field("rule")),
-            self._route("event drop", ADMIN, self._event_drop, Field("id", "whole", "the event's id", low=1),
-                        Field("rule", "text", "instead of id: select all failed events of this rule"),
-                        Field("waiting", "flag", "with rule: also select its waiting events")),
-            self._route("inspection drop", ADMIN, self._inspection_drop,
-                        Field("id", "whole", "the pending file's id", required=True, low=1)),
+            self._route(
+                "event drop",
+                ADMIN,
+                self._event_drop,
+                Field("id", "whole", "the event's id", low=1),
+                Field("rule", "text", "instead of id: select all failed events of this rule"),
+                Field("waiting", "flag", "with rule: also select its waiting events"),
+            ),
+            self._route(
+                "inspection drop",
+                ADMIN,
+                self._inspection_drop,
+                Field("id", "whole", "the pending file's id", required=True, low=1),
+            ),
         ]
 
     async def _rule_remove(self, call: Call) -> Impact:
@@ -69,8 +78,14 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
     if number is not None:
         events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size, level=AUTOMATION)
     else:
-        events = view.total("events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED,
-                            size=size, level=AUTOMATION)
+        events = view.total(
+            "events WHERE rule = ? AND state IN (?, ?)",
+            rule,
+            FAILED,
+            WAITING if waiting else FAILED,
+            size=size,
+            level=AUTOMATION,
+        )
     impact = Impact()
     impact.lose("events", events)
     if events.number and number is not None:
@@ -80,8 +95,10 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
     elif events.number and rule == MDN:
         impact.lines.append("Dropped AS2 receipts (MDNs) are not sent, unless the partner repeats its messages.")
     elif events.number:
-        impact.lines.append("The remaining actions never run. If a file was deleted or replaced since its event, the "
-                            "event's copy of it is lost.")
+        impact.lines.append(
+            "The remaining actions never run. If a file was deleted or replaced since its event, the "
+            "event's copy of it is lost."
+        )
     return impact
 
 
@@ -98,8 +115,10 @@ def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bo
         impact.count("uninspected_files", held)
         impact.warnings.append(f"This also applies to {held.text('held_files')}.")
     if unfinished := view.total("events WHERE rule = ? AND state <> ?", name, DONE).number:
-        impact.refusal = (f"the rule has {counted(unfinished, 'unfinished event')}; disable it and wait, or first run "
-                          f"raftmft event drop --rule {name} --waiting")
+        impact.refusal = (
+            f"the rule has {counted(unfinished, 'unfinished event')}; disable it and wait, or first run "
+            f"raftmft event drop --rule {name} --waiting"
+        )
     return impact
 
 

@@ -50,8 +50,16 @@ class PrivateResults:
     `start` is the list position of the first of them, and `needed` that of the first one that this attempt must store.
     """
 
-    def __init__(self, machine: Machine, epoch: Epoch, judge: Callable[[EventResult], Awaitable[Verdict]],
-                 source: Event, command: EventResult, options: Options, discarded: Event | None) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        judge: Callable[[EventResult], Awaitable[Verdict]],
+        source: Event,
+        command: EventResult,
+        options: Options,
+        discarded: Event | None,
+    ) -> None:
         self._machine, self._epoch, self._judge, self._source = machine, epoch, judge, source
         self._command, self.options, self._is_rebuilding = command, options, discarded is not None
         self._lists = machine.events.files
@@ -69,8 +77,10 @@ class PrivateResults:
         previous = self._at(self.start - 1)
         used_bytes = previous.facts.get(LIST_BYTES, 0) if previous else 0
         limits.append(results.Limit(size_of(limit), f"is larger than {limit}; if that is expected, raise limit=", True))
-        return [replace(one, size=one.size - used_bytes, error=f"together with the step's other results {one.error}")
-                for one in limits]
+        return [
+            replace(one, size=one.size - used_bytes, error=f"together with the step's other results {one.error}")
+            for one in limits
+        ]
 
     def single(self, path: str, answer: str) -> EventResult:
         """Returns the command for the only result."""
@@ -81,11 +91,13 @@ class PrivateResults:
         position = self.start + number - 1
         if position < self.needed:
             return None
-        if self._is_rebuilding and not ((known := self._at(position)) and is_discarded(known)
-                                        and known.facts[ENTRY] == [number, entries]):
+        if self._is_rebuilding and not (
+            (known := self._at(position)) and is_discarded(known) and known.facts[ENTRY] == [number, entries]
+        ):
             return None
-        return replace(self._command, position=position, target=path, entry=(number, entries),
-                       subdirectory=subdirectory)
+        return replace(
+            self._command, position=position, target=path, entry=(number, entries), subdirectory=subdirectory
+        )
 
     async def commit(self, command: EventResult, content: Manifest, digest: str, placement: int) -> None:
         """Commits a stored result, after its inspection if it needs one. Raises Failed or RaftmftError."""

@@ -69,11 +69,16 @@ class RuleChecker:
         """Returns the problems of one rule, whether or not it is enabled."""
         # A missing user uploads nothing, so no file escapes an inspection; a directory may create the user later.
         missing = sorted(references.missing_references(spec, self._exists), key=lambda one: one.kind == USER)
-        forbidden = [f"action {step} ({action}) fails: {reason}"
-                     for step, (action, options) in enumerate(references.actions_of(spec), 1)
-                     for reason in self._forbidden(action, options)]
-        forbidden += [f"action {step} fails: {specs.NO_SECRETS}"
-                      for step, action in enumerate(all_actions(spec), 1) if specs.lacks_secrets(action)]
+        forbidden = [
+            f"action {step} ({action}) fails: {reason}"
+            for step, (action, options) in enumerate(references.actions_of(spec), 1)
+            for reason in self._forbidden(action, options)
+        ]
+        forbidden += [
+            f"action {step} fails: {specs.NO_SECRETS}"
+            for step, action in enumerate(all_actions(spec), 1)
+            if specs.lacks_secrets(action)
+        ]
         lines = [*forbidden, *(references.problem_text(spec, one, self._exists) for one in missing[:MAX_PROBLEMS])]
         if (omitted := len(forbidden) + len(missing) - MAX_PROBLEMS) > 0:
             lines[MAX_PROBLEMS:] = [f"and {omitted} more"]
@@ -88,16 +93,22 @@ class RuleChecker:
             user = next(iter(spec["users"]), "")
             sample = os.path.join(next(iter(folders), f"/{user or '_'}"), path, "_")
             facts = rules.facts(user=user, path=sample, file=sample)
-            lines += [f"rule {other.name} also moves or deletes uploads in {path}, so a file can be delivered twice; "
-                      "limit that rule with --path or --exclude"
-                      for other in rules.candidates(UPLOAD, facts, any_name=True)
-                      if other.name != name and other.spec["names"] in ("", spec["names"])
-                      and not rules.unmet(without(other, "names"), facts) and _takes_files(other.spec)]
+            lines += [
+                f"rule {other.name} also moves or deletes uploads in {path}, so a file can be delivered twice; "
+                "limit that rule with --path or --exclude"
+                for other in rules.candidates(UPLOAD, facts, any_name=True)
+                if other.name != name
+                and other.spec["names"] in ("", spec["names"])
+                and not rules.unmet(without(other, "names"), facts)
+                and _takes_files(other.spec)
+            ]
         for step, (_, options) in enumerate(references.actions_of(spec), 1):
             has_placement = "overwrite" in options or "temporary" in options or "/" in options.get("to", "")
             if has_placement and "connection" in options and terms_of(options, self._machine):
-                lines.append(f"action {step} (push): an AS2 partner decides how it stores a file, so overwrite=, "
-                             "temporary= and the directory in to= have no effect")
+                lines.append(
+                    f"action {step} (push): an AS2 partner decides how it stores a file, so overwrite=, "
+                    "temporary= and the directory in to= have no effect"
+                )
         return lines[:MAX_PROBLEMS]
 
     def _forbidden(self, action: str, options: Mapping[str, str]) -> Iterator[str]:
@@ -122,13 +133,17 @@ class RuleChecker:
     def _is_allowed(self, host: str, port: int) -> bool:
         """Port 0 stands for the action's default, which is given the benefit of the doubt if any port is allowed."""
         prefix = address_text(host, port) if port else address_text(host, 0).removesuffix("0")
-        return any(entry in (host, prefix) or (not port and entry.startswith(prefix))
-                   for entry in self._machine.options.get(HOSTS_KEY))
+        return any(
+            entry in (host, prefix) or (not port and entry.startswith(prefix))
+            for entry in self._machine.options.get(HOSTS_KEY)
+        )
 
 
 def _takes_files(spec: Spec) -> bool:
-    return any(action in ("move", "rename", "delete") and options.get("file") != "result"
-               for action, options in references.actions_of(spec)[:len(spec["actions"])])
+    return any(
+        action in ("move", "rename", "delete") and options.get("file") != "result"
+        for action, options in references.actions_of(spec)[: len(spec["actions"])]
+    )
 
 
 def _servers(options: Mapping[str, str]) -> Iterator[tuple[str, int]]:

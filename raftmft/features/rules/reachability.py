@@ -85,8 +85,9 @@ class ActionChecks:
     async def _mail(self, options: Options) -> None:
         if url := token_url_of(options):
             with suppress(_Connected):
-                await http.request(self._machine, self._settings, "POST", url, {}, b"", ca=options["ca"],
-                                   connected=_stop)
+                await http.request(
+                    self._machine, self._settings, "POST", url, {}, b"", ca=options["ca"], connected=_stop
+                )
         await smtp.reach(self._machine, self._settings, smtp.Server.of(options))
 
     async def _webhook(self, options: Options, error: str) -> None:
@@ -95,8 +96,17 @@ class ActionChecks:
         refusals = [status for status in (*webhook.PROXY_REFUSALS, 407) if f" answered {status}" in error]
         with suppress(_Connected):
             answer = await http.request(
-                self._machine, self._settings, "OPTIONS", f"{parts.scheme}://{parts.netloc}/", {}, b"",
-                ca=options["ca"], most_bytes=0, proxy=proxy.parse(options["proxy"]), may_forward=True,
-                connected=(lambda: None) if refusals and parts.scheme == "http" else _stop)
+                self._machine,
+                self._settings,
+                "OPTIONS",
+                f"{parts.scheme}://{parts.netloc}/",
+                {},
+                b"",
+                ca=options["ca"],
+                most_bytes=0,
+                proxy=proxy.parse(options["proxy"]),
+                may_forward=True,
+                connected=(lambda: None) if refusals and parts.scheme == "http" else _stop,
+            )
             if answer.may_be_from_proxy and answer.status in refusals:
                 raise Failed(error)

@@ -71,6 +71,7 @@ def rules_naming(rules: Mapping[str, Spec], kind: str, name: str, exists: Exists
 
     `rules` maps names to specs. Without `exists`, everything else that the rules name is assumed to remain.
     """
+
     def remains(other_kind: str, other_name: str) -> bool:
         return (other_kind, other_name) != (kind, name) and (exists is None or exists(other_kind, other_name))
 
@@ -97,15 +98,20 @@ def problems(spec: Spec, exists: Exists) -> list[str]:
 def problem_text(spec: Spec, missing: Reference, exists: Exists) -> str:
     """Describes one missing reference and its effect."""
     role = "" if missing.use in (CONDITION, PATH) else f"{missing.use} "
-    return (f"{role}{missing.kind} {clipped(missing.name, MAX_NAME_CHARS)} does not exist, so "
-            f"{consequence(spec, missing, exists)}")
+    return (
+        f"{role}{missing.kind} {clipped(missing.name, MAX_NAME_CHARS)} does not exist, so "
+        f"{consequence(spec, missing, exists)}"
+    )
 
 
 def consequence(spec: Spec, missing: Reference, exists: Exists) -> str:
     """Says what the rule does while this reference is missing."""
     if missing.use == QUARANTINE:
-        return ("refused files remain pending instead of being quarantined" if spec.get("hold") else
-                "refused uploads are discarded instead of being quarantined")
+        return (
+            "refused files remain pending instead of being quarantined"
+            if spec.get("hold")
+            else "refused uploads are discarded instead of being quarantined"
+        )
     if missing.use == TARGET:
         return f"action {missing.step} ({missing.action}) fails"
     subject = "its inspection (virus scan)" if INSPECT in spec["on"] else "the rule"

@@ -54,8 +54,14 @@ class Limit:
 class ResultGuard:
     """The limits for one result, as they are when the guard is created. `path` is "/USER/path" or "/:FOLDER/path"."""
 
-    def __init__(self, path: str, limits: list[Limit], input_bytes: int, known_bytes: int,
-                 check_sender: Callable[[int], None] = lambda size: None) -> None:
+    def __init__(
+        self,
+        path: str,
+        limits: list[Limit],
+        input_bytes: int,
+        known_bytes: int,
+        check_sender: Callable[[int], None] = lambda size: None,
+    ) -> None:
         """Raises Failed if the size that an earlier run has measured, `known_bytes`, still does not fit."""
         self._check, self._check_sender = partial(check_size, path, limits), check_sender
         check_sender(known_bytes)
@@ -63,8 +69,9 @@ class ResultGuard:
         unmeasured_bytes = max(MAX_UNMEASURED_BYTES, MAX_UNMEASURED_EXPANSION * input_bytes)
         self._max_stored = min([limit.size for limit in limits] + [known_bytes + unmeasured_bytes])
 
-    async def admit(self, pieces: AsyncIterator[bytes],
-                    record_size: Callable[[int], Awaitable[None]]) -> AsyncGenerator[bytes, None]:
+    async def admit(
+        self, pieces: AsyncIterator[bytes], record_size: Callable[[int], Awaitable[None]]
+    ) -> AsyncGenerator[bytes, None]:
         """Yields the pieces that may be stored, and ends normally only if that was all of them. Otherwise it raises
         Failed or Measured. Before it makes the event wait, it calls `record_size` with the size of the result.
         """
@@ -95,9 +102,14 @@ def disk_limits(volume: Volume) -> list[Limit]:
     capacity, free = volume()
     if not capacity:
         return []
-    return [Limit(capacity, f"is larger than the cluster's capacity of {capacity} bytes; add disk space, then retry "
-                            "the event", is_final=True),
-            Limit(free, f"the cluster's disks have {free} bytes left; free space or add members", is_final=False)]
+    return [
+        Limit(
+            capacity,
+            f"is larger than the cluster's capacity of {capacity} bytes; add disk space, then retry the event",
+            is_final=True,
+        ),
+        Limit(free, f"the cluster's disks have {free} bytes left; free space or add members", is_final=False),
+    ]
 
 
 def check_sender(machine: Machine, source: Source, path: str, size: int) -> None:
@@ -121,8 +133,11 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
         raise Failed(str(refusal)) from None
     terms = machine.catalog.show(kind, name) or {}
     quota, max_files = terms.get("quota_bytes", 0), terms.get("max_files", 0)
-    whole = Limit(quota, f"is larger than the quota of {kind} {name} ({quota} bytes); raise the quota, then retry the "
-                         "event", is_final=True)
+    whole = Limit(
+        quota,
+        f"is larger than the quota of {kind} {name} ({quota} bytes); raise the quota, then retry the event",
+        is_final=True,
+    )
     if not is_published:
         return [whole] if quota else []
     files, used_bytes = machine.catalog.stored(kind, name)
@@ -131,8 +146,9 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
     if 0 < max_files <= files:
         raise Failed(f"the quota of {max_files} files of {kind} {name} is used up; remove files or raise the quota")
     free = max(0, quota - used_bytes)
-    rest = Limit(free, f"the quota of {kind} {name} has {free} bytes left; remove files or raise the quota",
-                 is_final=False)
+    rest = Limit(
+        free, f"the quota of {kind} {name} has {free} bytes left; remove files or raise the quota", is_final=False
+    )
     return [whole, rest] if quota else []
 
 

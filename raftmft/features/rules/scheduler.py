@@ -59,10 +59,16 @@ class RuleScheduler:
     expiries of which the status warns.
     """
 
-    def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
-                 validities: Callable[[], Mapping[str, Validity]],
-                 is_distant: Callable[[str], bool] = lambda _: False,
-                 urgent: Callable[[], Iterable[Expiry]] = tuple) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        driver: RaftDriver,
+        dead: Callable[[], Mapping[str, float]],
+        validities: Callable[[], Mapping[str, Validity]],
+        is_distant: Callable[[str], bool] = lambda _: False,
+        urgent: Callable[[], Iterable[Expiry]] = tuple,
+    ) -> None:
         self._machine, self._epoch, self._driver, self._dead = machine, epoch, driver, dead
         self._validities, self._urgent = validities, urgent
         self._ends_at = float("-inf")
@@ -73,9 +79,16 @@ class RuleScheduler:
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
         now = self._driver.cluster_time_ms
-        return [Task("rule-schedules", lambda: self.look(now()), every(LOOK_EVERY_S), leader_only=True,
-                     on_standby=self._timetable.clear),
-                Task("rule-expiries", lambda: self.report_expiries(now()), self._until_expiries_are_due)]
+        return [
+            Task(
+                "rule-schedules",
+                lambda: self.look(now()),
+                every(LOOK_EVERY_S),
+                leader_only=True,
+                on_standby=self._timetable.clear,
+            ),
+            Task("rule-expiries", lambda: self.report_expiries(now()), self._until_expiries_are_due),
+        ]
 
     async def look(self, now: int) -> None:
         """Proposes the events that are due at `now`, in Unix milliseconds, except for expiries."""
@@ -130,8 +143,13 @@ class RuleScheduler:
         for rule in self._machine.rules.on(MEMBER_DOWN):
             for row in self._machine.members.list():
                 if row.joined and (row.id in gone or (row.id not in self._dead() and contacts.get(row.id, 0) < 1)):
-                    yield Happened(rule.name, MEMBER_DOWN, f"{MEMBER_DOWN} {row.id}", int(row.id in gone),
-                                   f"the member {row.name} is down")
+                    yield Happened(
+                        rule.name,
+                        MEMBER_DOWN,
+                        f"{MEMBER_DOWN} {row.id}",
+                        int(row.id in gone),
+                        f"the member {row.name} is down",
+                    )
 
     def _backup_problems(self, now: int) -> Iterator[Happened]:
         """The mark is 0 while a target does not have a kind of problem, so each problem creates one event.
@@ -142,16 +160,24 @@ class RuleScheduler:
         for health in health_of(self._machine, now) if rules else ():
             texts = {problem.kind: problem.text for problem in health.problems}
             for rule, kind in product(rules, PROBLEMS):
-                yield Happened(rule.name, BACKUP_FAILED, f"{BACKUP_FAILED} {health.target.name} {kind}",
-                               health.target.added_ms if kind in texts else 0, texts.get(kind, ""))
+                yield Happened(
+                    rule.name,
+                    BACKUP_FAILED,
+                    f"{BACKUP_FAILED} {health.target.name} {kind}",
+                    health.target.added_ms if kind in texts else 0,
+                    texts.get(kind, ""),
+                )
 
     async def report_expiries(self, now: int) -> None:
         """Proposes the events for this host's certificates, and on the leader for everything else that expires soon."""
         machine, walk, leads = self._machine, Walk(), self._driver.status().role == "leader"
         ends = {what: one.end_ms for what, one in self._validities().items() if now >= one.warning_ms()}
         if leads:
-            ends |= {f"the certificate of {row.name}": row.not_after_ms for row in machine.certificates.list()
-                     if row.state == LISTED}
+            ends |= {
+                f"the certificate of {row.name}": row.not_after_ms
+                for row in machine.certificates.list()
+                if row.state == LISTED
+            }
         await self._report(self._expiries(ends, "", now), walk)
         users = paged(machine.catalog.rows, _EXPIRIES, now + SOON_MS) if leads else ()
         async for user, until, keys in walk.over(users, 4):

@@ -75,16 +75,46 @@ _DERIVED_HELP = {
     "ext": "The last extension, without its dot. If there is none, a dot before the placeholder is omitted",
     dates.EXAMPLE: "The time of the event in any format and time zone; %H, %M and %S are hour, minute and second",
 }
-_OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
-           "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,
-           "replaced_by": str, "needs_file": bool}
+_OPTION = {
+    "name": str,
+    "label": str,
+    "help": str,
+    "control": str,
+    "required": bool,
+    "default": str,
+    "secret": bool,
+    "choices": [{"value": str, "label": str}],
+    "example": str,
+    "placeholders": bool,
+    "advanced": bool,
+    "replaced_by": str,
+    "needs_file": bool,
+}
 SHAPE = {
     "triggers": [{"name": str, "help": str, "has_file": bool, "conditions": [str]}],
-    "kinds": [{"name": str, "title": str, "summary": str, "test": str, "acts": bool, "inspects": bool,
-               "needs_file": bool, "has_result": bool, "result_needs": str, "takes_result_of": [str],
-               "takes_private_result_of": [str], "takes_unused_result": bool, "options": [_OPTION]}],
-    "placeholders": [{"name": str, "help": str}], "defaults": None, "yes": [str], "max_actions": int,
-    "recommended": None}
+    "kinds": [
+        {
+            "name": str,
+            "title": str,
+            "summary": str,
+            "test": str,
+            "acts": bool,
+            "inspects": bool,
+            "needs_file": bool,
+            "has_result": bool,
+            "result_needs": str,
+            "takes_result_of": [str],
+            "takes_private_result_of": [str],
+            "takes_unused_result": bool,
+            "options": [_OPTION],
+        }
+    ],
+    "placeholders": [{"name": str, "help": str}],
+    "defaults": None,
+    "yes": [str],
+    "max_actions": int,
+    "recommended": None,
+}
 RECOMMENDED = {"order": "sender", "results": "private"}
 """What the editor suggests for a new rule. The defaults remain those with which existing scripts were written."""
 
@@ -92,28 +122,57 @@ RECOMMENDED = {"order": "sender", "results": "private"}
 def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
     """Returns the description, which has the shape SHAPE. `yes` lists the spellings that turn a flag on."""
     return {
-        "triggers": [{"name": name, "help": TRIGGER_HELP.get(name, ""), "has_file": name in (*WITH_FILE, INSPECT),
-                      "conditions": list(conditions_of(name))} for name in TRIGGERS],
+        "triggers": [
+            {
+                "name": name,
+                "help": TRIGGER_HELP.get(name, ""),
+                "has_file": name in (*WITH_FILE, INSPECT),
+                "conditions": list(conditions_of(name)),
+            }
+            for name in TRIGGERS
+        ],
         "kinds": [_kind(name, KINDS[name]) for name in {**ACTIONS, **INSPECTORS}],
         "placeholders": [{"name": name, "help": text} for name, text in (PLACEHOLDER_HELP | _DERIVED_HELP).items()],
-        "defaults": Rule.defaults(), "yes": [word for word, value in FLAGS.items() if value],
-        "max_actions": MAX_ACTIONS, "recommended": RECOMMENDED if level >= RELEASE_0_5 else {}}
+        "defaults": Rule.defaults(),
+        "yes": [word for word, value in FLAGS.items() if value],
+        "max_actions": MAX_ACTIONS,
+        "recommended": RECOMMENDED if level >= RELEASE_0_5 else {},
+    }
 
 
 def _kind(name: str, kind: Kind) -> dict[str, Any]:
     form = kind.form or forms.Form(name, "", {option: forms.Input(option, "") for option in kind.options})
     defaults = {**kind.options, "file": "", "timeout": f"{kind.timeout_s}s"}
-    options = [{"name": option, "label": one.label, "help": one.help, "control": one.control,
-                "required": defaults[option] is None, "default": defaults[option] or "",
-                "secret": option in kind.secrets,
-                "choices": [{"value": value, "label": label} for value, label in (one.choices or {}).items()],
-                "example": one.example, "placeholders": one.has_placeholders, "advanced": one.is_advanced,
-                "replaced_by": kind.replaced_by.get(option, ""),
-                "needs_file": name in RESULT_NEEDS and option in OUTPUT_OPTIONS}
-               for option, one in {**form.inputs, **forms.COMMON}.items()]
-    return {"name": name, "title": form.title, "summary": form.summary, "test": form.test, "acts": name in ACTIONS,
-            "inspects": name in INSPECTORS, "needs_file": kind.needs_file, "has_result": has_result(name, {}),
-            "result_needs": RESULT_NEEDS.get(name, ""),
-            "takes_private_result_of": list(TAKES_PRIVATE_RESULT_OF.get(name, ())),
-            "takes_unused_result": name in TAKES_UNUSED_RESULT,
-            "takes_result_of": list(TAKES_RESULT_OF.get(name, ())), "options": options}
+    options = [
+        {
+            "name": option,
+            "label": one.label,
+            "help": one.help,
+            "control": one.control,
+            "required": defaults[option] is None,
+            "default": defaults[option] or "",
+            "secret": option in kind.secrets,
+            "choices": [{"value": value, "label": label} for value, label in (one.choices or {}).items()],
+            "example": one.example,
+            "placeholders": one.has_placeholders,
+            "advanced": one.is_advanced,
+            "replaced_by": kind.replaced_by.get(option, ""),
+            "needs_file": name in RESULT_NEEDS and option in OUTPUT_OPTIONS,
+        }
+        for option, one in {**form.inputs, **forms.COMMON}.items()
+    ]
+    return {
+        "name": name,
+        "title": form.title,
+        "summary": form.summary,
+        "test": form.test,
+        "acts": name in ACTIONS,
+        "inspects": name in INSPECTORS,
+        "needs_file": kind.needs_file,
+        "has_result": has_result(name, {}),
+        "result_needs": RESULT_NEEDS.get(name, ""),
+        "takes_private_result_of": list(TAKES_PRIVATE_RESULT_OF.get(name, ())),
+        "takes_unused_result": name in TAKES_UNUSED_RESULT,
+        "takes_result_of": list(TAKES_RESULT_OF.get(name, ())),
+        "options": options,
+    }

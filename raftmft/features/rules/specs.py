@@ -51,9 +51,14 @@ ACTION_LISTS = {"actions": "steps", "on_failure": "failure_steps"}
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
-_LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
-                     FILE_LATE: EXPECTED_FILES,
-                     LINK_USED: WEB_ACCESS, ACTION_FAILED: RELEASE_0_5}
+_LEVEL_OF_TRIGGER = {
+    BACKUP_FAILED: FULL_BACKUPS,
+    UPLOAD_FAILED: EXPECTED_FILES,
+    FILE_MISSED: EXPECTED_FILES,
+    FILE_LATE: EXPECTED_FILES,
+    LINK_USED: WEB_ACCESS,
+    ACTION_FAILED: RELEASE_0_5,
+}
 _LEVEL_14_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join((*FAILURE_FACTS, *BATCH_FACTS)) + r")\s*\}\}")
 _SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
@@ -79,26 +84,40 @@ async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
     `secrets`.
     """
     fields = Rule.read({name: value for name, value in given.items() if name != "secrets"})
-    wanted = {name: [_from_request(line, given.get("secrets", {})) for line in fields[name]]
-              for name in ACTION_LISTS if name in fields}
+    wanted = {
+        name: [_from_request(line, given.get("secrets", {})) for line in fields[name]]
+        for name in ACTION_LISTS
+        if name in fields
+    }
     return await assembled(before, fields, wanted, vault, level)
 
 
-async def assembled(before: Spec, fields: Spec, wanted: Mapping[str, Sequence[Wanted]], vault: Sealer, level: int, *,
-                    may_lack_secrets: bool = False) -> Spec:
+async def assembled(
+    before: Spec,
+    fields: Spec,
+    wanted: Mapping[str, Sequence[Wanted]],
+    vault: Sealer,
+    level: int,
+    *,
+    may_lack_secrets: bool = False,
+) -> Spec:
     """Returns the rule `before` with these canonical fields and these ACTION_LISTS. Raises ValueError."""
     spec = {**DEFAULTS, **before, **fields}
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
-        raise Invalid(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'",
-                      "steps")
+        raise Invalid(
+            f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'", "steps"
+        )
     if len(spec["on_failure"]) > MAX_ACTIONS:
         raise Invalid(f"a rule can have at most {MAX_ACTIONS} failure actions", "on_failure")
     for name, listed in wanted.items():
         unused = list(before.get(name, ()))
-        spec[name] = [one.stored or await _stored(one, _take_same(one.action, unused, all_actions(before)),
-                                                  vault, may_lack_secrets) for one in listed]
+        spec[name] = [
+            one.stored
+            or await _stored(one, _take_same(one.action, unused, all_actions(before)), vault, may_lack_secrets)
+            for one in listed
+        ]
     actions = [Action.parse(action["line"]) for action in all_actions(spec)]
     with_secrets = [one.action for listed in wanted.values() for one in listed]  # headers may have placeholders
     for action in (*actions, *with_secrets):
@@ -132,13 +151,17 @@ async def assembled(before: Spec, fields: Spec, wanted: Mapping[str, Sequence[Wa
 def _check_failure_inputs(spec: Spec) -> None:
     for step, (name, _, options) in enumerate(map(opened, spec.get("on_failure", ())), len(spec["actions"]) + 1):
         if name in NOTIFICATIONS and options["file"] == inputs.RESULT:
-            raise Invalid(f"{name}: after a failure, it runs independently of the other actions; omit file=", "file",
-                          step)
+            raise Invalid(
+                f"{name}: after a failure, it runs independently of the other actions; omit file=", "file", step
+            )
     try:
         inputs_of(failure_spec(spec))
     except Invalid as error:
-        raise Invalid(f"{error} (failure actions do not get the results of the other actions)", error.field,
-                      len(spec["actions"]) + error.step) from None
+        raise Invalid(
+            f"{error} (failure actions do not get the results of the other actions)",
+            error.field,
+            len(spec["actions"]) + error.step,
+        ) from None
 
 
 def lines_of(spec: Spec) -> dict[str, list[str]]:
@@ -157,8 +180,9 @@ def check_level(action: Action, level: int) -> None:
     if level < RELEASE_0_5 and (found := _LEVEL_14_PLACEHOLDER.search(action.line)):
         raise ValueError(f"the placeholder {found[1]}: {not_yet(RELEASE_0_5, level)}")
     if level < RELEASE_0_4 and action.uses_cluster_mail:
-        raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}",
-                      "server")
+        raise Invalid(
+            f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}", "server"
+        )
     if level < RELEASE_0_4 and action.name in ("zip", "unzip"):
         raise ValueError(f"the action {action.name}: {not_yet(RELEASE_0_4, level)}")
     if level < RELEASE_0_4 and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
@@ -206,15 +230,19 @@ def lacks_secrets(stored: Spec) -> bool:
 
 def inputs_of(spec: Spec) -> list[int]:
     """For each action, the step whose result it works on, or 0 for the event's file. Raises ValueError."""
-    return inputs.input_steps([(name, options) for name, _, options in map(opened, spec["actions"])],
-                              private_steps(spec))
+    return inputs.input_steps(
+        [(name, options) for name, _, options in map(opened, spec["actions"])], private_steps(spec)
+    )
 
 
 def private_steps(spec: Spec) -> list[int]:
     """The steps, counted from 1, whose results are private."""
     actions = [Action.parse(action["line"]) for action in spec["actions"]] if has_private_results(spec) else []
-    return [step for step, action in enumerate(actions, 1) if not action.given.get("to")
-            and (action.name == "unzip" or inputs.has_result(action.name, action.options()))]
+    return [
+        step
+        for step, action in enumerate(actions, 1)
+        if not action.given.get("to") and (action.name == "unzip" or inputs.has_result(action.name, action.options()))
+    ]
 
 
 def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
@@ -223,11 +251,17 @@ def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
         actions = [opened(action, vault) for action in all_actions(spec)]
     except RaftmftError:
         return []
-    return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
-            *(f"{name}: {line}" for (name, _, options), stored in zip(actions, all_actions(spec), strict=True)
-              for line in dates.warnings(stored["line"] + options.get("headers", ""))),
-            *inputs.warnings([(name, options) for name, _, options in actions[:len(spec["actions"])]],
-                             private_steps(spec))]
+    return [
+        *(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
+        *(
+            f"{name}: {line}"
+            for (name, _, options), stored in zip(actions, all_actions(spec), strict=True)
+            for line in dates.warnings(stored["line"] + options.get("headers", ""))
+        ),
+        *inputs.warnings(
+            [(name, options) for name, _, options in actions[: len(spec["actions"])]], private_steps(spec)
+        ),
+    ]
 
 
 def _from_request(line: str, values: Values) -> Wanted:
@@ -237,9 +271,11 @@ def _from_request(line: str, values: Values) -> Wanted:
         if (reference := references.in_option(value)) is None:
             continue
         if not isinstance(values.get(reference.key), str):
-            raise ValueError(f"{action.name}: {option}= begins with @, but only the command line reads @FILE; enter "
-                             "the secret itself, or use raftmft rule add or rule set, which also take a secret that "
-                             "begins with @ from a file")
+            raise ValueError(
+                f"{action.name}: {option}= begins with @, but only the command line reads @FILE; enter "
+                "the secret itself, or use raftmft rule add or rule set, which also take a secret that "
+                "begins with @ from a file"
+            )
         resolved[option] = values[reference.key]
     hidden = [option for option, value in action.secrets.items() if value == HIDDEN]
     return Wanted(action.changed(resolved), dict.fromkeys(hidden))
@@ -269,8 +305,10 @@ async def _stored(wanted: Wanted, same: Spec | None, vault: Sealer, may_lack_sec
                 return same
     if unresolved and not may_lack_secrets:
         sources = [f"{option}= from {reference}" for option, reference in unresolved.items() if reference]
-        raise ValueError(f"{action.name}: give its secrets again when you change it"
-                         + (f"; provide {', and '.join(sources)}" if sources else ""))
+        raise ValueError(
+            f"{action.name}: give its secrets again when you change it"
+            + (f"; provide {', and '.join(sources)}" if sources else "")
+        )
     action.check(has_secrets=not unresolved)
     sealed = await vault.seal(_SEALED_AS, json.dumps(known).encode()) if known and not unresolved else b""
     return {"line": _hidden(action).line, "sealed": sealed.hex()}

@@ -98,8 +98,10 @@ async def check_rights(machine: Machine, archive: Event, usual_directory: str, t
     async for target in Walk().over(targets, QUERY_COST):
         rights = rights_at(root := _root_of(machine, target), target)
         if not rights & WRITE and rights_at(root, usual_directory) & ~rights:
-            raise BadArchive(f"user {user} may not write {clipped(target)}; ask for an archive with other names, or "
-                             "grant the right and retry the event")
+            raise BadArchive(
+                f"user {user} may not write {clipped(target)}; ask for an archive with other names, or "
+                "grant the right and retry the event"
+            )
 
 
 def anonymous(facts: Facts) -> Facts:
@@ -117,8 +119,16 @@ def _root_of(machine: Machine, path: str) -> int:
 class Unpacker:
     """One attempt at unpacking. `command` has the fields that all entries share, and the event's current progress."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, contents: Contents, volume: results.Volume, judge: Judge,
-                 archive: Event, command: EventEntry) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        contents: Contents,
+        volume: results.Volume,
+        judge: Judge,
+        archive: Event,
+        command: EventEntry,
+    ) -> None:
         self._machine, self._epoch, self._contents, self._volume, self._judge = machine, epoch, contents, volume, judge
         self._archive, self._command, self._source = archive, command, source_of(archive, "unzip")
         self._reader = ZipReader(partial(contents.read, archive.content), archive.size)
@@ -134,8 +144,10 @@ class Unpacker:
             listing = await listing_of(entries, options["encoding"], most)
             size = sum(entry.size for entry in listing.files.values())
             if size > size_of(options["limit"]):
-                raise BadArchive(f"the archive's files have {size_text(size)}, which is more than {options['limit']}; "
-                                 "if that is expected, raise limit=")
+                raise BadArchive(
+                    f"the archive's files have {size_text(size)}, which is more than {options['limit']}; "
+                    "if that is expected, raise limit="
+                )
             # Empty files come last, because they are often markers that announce the others (core/rules/order.py).
             files = sorted(listing.files.items(), key=lambda file: not file[1].size)
             await self._unpack(files, list(listing.directories))
@@ -153,8 +165,10 @@ class Unpacker:
         try:
             missing = await self._check_target(files, directories)
         except Refuse as refusal:
-            raise Failed(f"{self._directory} cannot take the archive's files: {refusal}",
-                         final=refusal.rejection.code == Code.NAME_TOO_LONG) from None
+            raise Failed(
+                f"{self._directory} cannot take the archive's files: {refusal}",
+                final=refusal.rejection.code == Code.NAME_TOO_LONG,
+            ) from None
         targets = map(self._target, [*dict(files), *missing])
         await check_rights(self._machine, self._archive, self._usual_directory, targets)
         verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
@@ -162,8 +176,9 @@ class Unpacker:
             await self._propose(replace(self._command, target=self._target(path)))
         for (path, entry), verdict in zip(files, verdicts, strict=True):
             progress = progress._replace(published=progress.published + 1)
-            await self._publish(replace(self._command, after=progress.text, target=self._target(path), verdict=verdict),
-                                entry)
+            await self._publish(
+                replace(self._command, after=progress.text, target=self._target(path), verdict=verdict), entry
+            )
             self._command = replace(self._command, before=progress.text)
 
     def _target(self, path: bytes) -> str:
@@ -206,8 +221,9 @@ class Unpacker:
         """Returns a directory's inode, or 0 if it does not exist. Symbolic links are never followed."""
         inode, kind = (parent and self._machine.namespace.lookup(parent, name)) or (0, DIRECTORY)
         if kind != DIRECTORY:
-            raise Failed(f"{clipped(shown)} is not a directory; remove it, or change to=",
-                         final=self._command.exists == FAIL)
+            raise Failed(
+                f"{clipped(shown)} is not a directory; remove it, or change to=", final=self._command.exists == FAIL
+            )
         return inode
 
     def _replaced_bytes(self, parent: int, name: bytes, shown: str) -> int | None:
@@ -217,8 +233,9 @@ class Unpacker:
             return None
         inode, kind = found
         if (exists != OVERWRITE and not is_resent(self._archive.facts)) or kind == DIRECTORY:
-            raise Failed(f"{clipped(shown)} exists; remove it, or set exists=overwrite or exists=number",
-                         final=exists == FAIL)
+            raise Failed(
+                f"{clipped(shown)} exists; remove it, or set exists=overwrite or exists=number", final=exists == FAIL
+            )
         try:
             self._machine.namespace.gate.check(inode)
         except Refuse as refusal:
@@ -234,8 +251,9 @@ class Unpacker:
                 digest.update(piece)
         if not self._machine.inspection.scope.is_on:
             return Verdict()
-        command = replace(self._command, target=self._target(path), content=Manifest(entry.size),
-                          digest=digest.hexdigest())
+        command = replace(
+            self._command, target=self._target(path), content=Manifest(entry.size), digest=digest.hexdigest()
+        )
         verdict = await self._judge(command.as_action(), partial(self._reader.read, entry))
         if verdict.rule:
             await self._publish(replace(command, verdict=verdict), entry)

@@ -27,15 +27,41 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
 MAX_LISTED, MAX_NAMES = 1000, 3
-LINK = {"id": int, "user": str, "kind": str, "path": str, "location": str, "type": str, "created": str, "expires": str,
-        "has_password": bool, "emails": [str], "max_downloads": (int, None), "downloads": int, "uploads": int,
-        "last_used": (str, None), "problem": (str, None), "warnings": [str], "selected": int,
-        "max_bytes": (int, None), "ended": (str, None), "end_reason": (str, None), "owner_removed": bool,
-        "names": [str], "max_downloads_per_recipient": (int, None),
-        "recipients": [{"email": str, "mail": str, "withdrawn": bool, "files": int, "downloads": int,
-                        "last_used": (str, None)}]}
-_ACTIVITY = {"files": [{"path": str, "size": int}], "file_count": int, "files_truncated": bool, "more": bool,
-             "uses": [{"time": str, "email": (str, None), "name": (str, None), "path": str, "size": int}]}
+LINK = {
+    "id": int,
+    "user": str,
+    "kind": str,
+    "path": str,
+    "location": str,
+    "type": str,
+    "created": str,
+    "expires": str,
+    "has_password": bool,
+    "emails": [str],
+    "max_downloads": (int, None),
+    "downloads": int,
+    "uploads": int,
+    "last_used": (str, None),
+    "problem": (str, None),
+    "warnings": [str],
+    "selected": int,
+    "max_bytes": (int, None),
+    "ended": (str, None),
+    "end_reason": (str, None),
+    "owner_removed": bool,
+    "names": [str],
+    "max_downloads_per_recipient": (int, None),
+    "recipients": [
+        {"email": str, "mail": str, "withdrawn": bool, "files": int, "downloads": int, "last_used": (str, None)}
+    ],
+}
+_ACTIVITY = {
+    "files": [{"path": str, "size": int}],
+    "file_count": int,
+    "files_truncated": bool,
+    "more": bool,
+    "uses": [{"time": str, "email": (str, None), "name": (str, None), "path": str, "size": int}],
+}
 LINK_ID = Field("id", "whole", "the link's id", required=True, low=1)
 
 
@@ -43,8 +69,9 @@ def visible_link(machine: Machine, number: int, actor: str) -> ShareLink:
     """Returns an active link that this administrator may see. Raises Rejected."""
     record = _visible_record(machine, number, actor)
     if record.reason:
-        raise Rejected(Code.NOT_FOUND, f"there is no link {number} any more: {record.problem}; see raftmft link show "
-                                       f"{number}")
+        raise Rejected(
+            Code.NOT_FOUND, f"there is no link {number} any more: {record.problem}; see raftmft link show {number}"
+        )
     return record.link
 
 
@@ -69,23 +96,57 @@ class ShareLinksApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/links", "List the unexpired share and request links, oldest first", self._list,
-                      {"links": [LINK]}, managers=True, query=(
-                          Field("user", "text", "only this user's links"),
-                          Field("after", "whole", "only links after this id"),
-                          limit_field("links", MAX_LISTED, MAX_LISTED))),
-            Operation("GET", f"{V1}/link-history", "List or search active and ended links, newest first",
-                      self._history, {"links": [LINK], "next": (int, None)}, managers=True, query=(
-                          Field("user", "text", "only the links of users of this name, including removed ones"),
-                          Field("search", "text", "a part of an address or of a file's name"),
-                          Field("before", "whole", "the value of `next` in the previous response, which may have "
-                                                   "been an empty page"),
-                          limit_field("links", PAGE_LINKS, MAX_LISTED))),
-            Operation("GET", f"{V1}/links/{{id}}", "Show an active or ended link with its files and uses", self._show,
-                      LINK | _ACTIVITY, where=(LINK_ID,), managers=True, query=(
-                          Field("page", "whole", "the page of files and uses; default: 1", low=1, high=1_000_000),)),
-            Operation("DELETE", f"{V1}/links/{{id}}", "Revoke a link, and end the sessions of its visitors",
-                      self._revoke, {"id": int, "sessions": [int]}, OPERATOR, (LINK_ID,), managers=True),
+            Operation(
+                "GET",
+                f"{V1}/links",
+                "List the unexpired share and request links, oldest first",
+                self._list,
+                {"links": [LINK]},
+                managers=True,
+                query=(
+                    Field("user", "text", "only this user's links"),
+                    Field("after", "whole", "only links after this id"),
+                    limit_field("links", MAX_LISTED, MAX_LISTED),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/link-history",
+                "List or search active and ended links, newest first",
+                self._history,
+                {"links": [LINK], "next": (int, None)},
+                managers=True,
+                query=(
+                    Field("user", "text", "only the links of users of this name, including removed ones"),
+                    Field("search", "text", "a part of an address or of a file's name"),
+                    Field(
+                        "before",
+                        "whole",
+                        "the value of `next` in the previous response, which may have been an empty page",
+                    ),
+                    limit_field("links", PAGE_LINKS, MAX_LISTED),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{V1}/links/{{id}}",
+                "Show an active or ended link with its files and uses",
+                self._show,
+                LINK | _ACTIVITY,
+                where=(LINK_ID,),
+                managers=True,
+                query=(Field("page", "whole", "the page of files and uses; default: 1", low=1, high=1_000_000),),
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/links/{{id}}",
+                "Revoke a link, and end the sessions of its visitors",
+                self._revoke,
+                {"id": int, "sessions": [int]},
+                OPERATOR,
+                (LINK_ID,),
+                managers=True,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -104,8 +165,13 @@ class ShareLinksApi:
         await self._epoch.barrier()
         machine, query = self._machine, call.query
         found, following = await search(
-            machine, partial(_is_visible, machine, machine.managers.part_of(call.actor)), self._user(call),
-            query.get("search", ""), query.get("before", 0), query.get("limit", PAGE_LINKS))
+            machine,
+            partial(_is_visible, machine, machine.managers.part_of(call.actor)),
+            self._user(call),
+            query.get("search", ""),
+            query.get("before", 0),
+            query.get("limit", PAGE_LINKS),
+        )
         links = [self._listed(record.link.id) async for record in Walk().over(found, QUERY_COST)]
         return {"links": list(filter(None, links)), "next": following}
 
@@ -113,10 +179,23 @@ class ShareLinksApi:
         await self._epoch.barrier()
         record = _visible_record(self._machine, call.path["id"], call.actor)
         files, uses, has_more = self._machine.share_links.uses.activity(record.link, call.query.get("page", 1))
-        return {**self._shown(record), "files": [{"path": path, "size": size} for path, size in files.listed],
-                "file_count": files.total, "files_truncated": files.is_truncated, "more": has_more,
-                "uses": [{"time": iso(use.time_ms), "email": use.email or None, "name": use.name or None,
-                          "path": use.path, "size": use.size} for use in uses]}
+        return {
+            **self._shown(record),
+            "files": [{"path": path, "size": size} for path, size in files.listed],
+            "file_count": files.total,
+            "files_truncated": files.is_truncated,
+            "more": has_more,
+            "uses": [
+                {
+                    "time": iso(use.time_ms),
+                    "email": use.email or None,
+                    "name": use.name or None,
+                    "path": use.path,
+                    "size": use.size,
+                }
+                for use in uses
+            ],
+        }
 
     async def _revoke(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -134,18 +213,39 @@ class ShareLinksApi:
     def _shown(self, record: LinkRecord) -> dict[str, Any]:
         link = record.link
         selected, names = self._machine.share_links.history.names(link, MAX_NAMES)
-        return {"id": link.id, "user": link.user, "kind": link.kind, "path": path_text(link.path),
-                "location": record.location, "ended": iso_or_none(record.ended_ms),
-                "end_reason": record.reason or None, "owner_removed": not record.has_owner,
-                "type": "file" if link.version else "directory", "created": iso(link.created_ms),
-                "expires": iso(link.expires_ms), "has_password": bool(link.password_hash), "emails": list(link.emails),
-                "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
-                "max_downloads_per_recipient": link.details.max_per_recipient or None,
-                "last_used": iso_or_none(link.used_ms),
-                "problem": record.problem or self._machine.share_links.records.status(link, now_ms()) or None,
-                "warnings": [] if record.reason else warnings_of(self._machine, self._settings, self._mailer, link),
-                "selected": selected, "names": list(map(text_of, names)), "max_bytes": link.details.max_bytes or None,
-                "recipients": [
-                    {"email": one.email, "mail": one.state, "withdrawn": one.is_withdrawn, "files": one.files,
-                     "downloads": one.downloads, "last_used": iso_or_none(one.used_ms)}
-                    for one in self._machine.share_links.records.recipients(link.id)]}
+        return {
+            "id": link.id,
+            "user": link.user,
+            "kind": link.kind,
+            "path": path_text(link.path),
+            "location": record.location,
+            "ended": iso_or_none(record.ended_ms),
+            "end_reason": record.reason or None,
+            "owner_removed": not record.has_owner,
+            "type": "file" if link.version else "directory",
+            "created": iso(link.created_ms),
+            "expires": iso(link.expires_ms),
+            "has_password": bool(link.password_hash),
+            "emails": list(link.emails),
+            "max_downloads": link.max_downloads or None,
+            "downloads": link.downloads,
+            "uploads": link.uploads,
+            "max_downloads_per_recipient": link.details.max_per_recipient or None,
+            "last_used": iso_or_none(link.used_ms),
+            "problem": record.problem or self._machine.share_links.records.status(link, now_ms()) or None,
+            "warnings": [] if record.reason else warnings_of(self._machine, self._settings, self._mailer, link),
+            "selected": selected,
+            "names": list(map(text_of, names)),
+            "max_bytes": link.details.max_bytes or None,
+            "recipients": [
+                {
+                    "email": one.email,
+                    "mail": one.state,
+                    "withdrawn": one.is_withdrawn,
+                    "files": one.files,
+                    "downloads": one.downloads,
+                    "last_used": iso_or_none(one.used_ms),
+                }
+                for one in self._machine.share_links.records.recipients(link.id)
+            ],
+        }

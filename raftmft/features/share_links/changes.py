@@ -33,9 +33,15 @@ class LinkChangeRequests:
 
     @handles
     async def _mail(self, worker: Worker, request: m.MailLink) -> None:
-        await self._epoch.value(c.ShareLinkMail(
-            own_session(worker, request.session), request.link, await self._addressees(request.recipients),
-            email_of(request.replaces)[:MAX_ADDRESS_CHARS], request.is_resend))
+        await self._epoch.value(
+            c.ShareLinkMail(
+                own_session(worker, request.session),
+                request.link,
+                await self._addressees(request.recipients),
+                email_of(request.replaces)[:MAX_ADDRESS_CHARS],
+                request.is_resend,
+            )
+        )
 
     @handles
     async def _limit(self, worker: Worker, request: m.LimitLink) -> None:
@@ -48,5 +54,5 @@ class LinkChangeRequests:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         if problem := self._mailer.obstacle(notices.TEMPLATE):
             raise Rejected(Code.CONFLICT, problem)
-        emails = list(dict.fromkeys(map(email_of, addresses)))[:MAX_EMAILS + 1]  # enough to be refused
-        return tuple([await self._owners.addressee(email[:MAX_ADDRESS_CHARS + 1]) for email in emails])
+        emails = list(dict.fromkeys(map(email_of, addresses)))[: MAX_EMAILS + 1]  # enough to be refused
+        return tuple([await self._owners.addressee(email[: MAX_ADDRESS_CHARS + 1]) for email in emails])

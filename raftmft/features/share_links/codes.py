@@ -53,8 +53,9 @@ def code_obstacle(mailer: Mailer) -> str:
 class CodeIssuer:
     """Issues codes while `run` is running. `refused` audits a refusal, given the link, the address and the reason."""
 
-    def __init__(self, epoch: Epoch, member: str, vault: Vault, mailer: Mailer,
-                 refused: Callable[[int, str, str], None]) -> None:
+    def __init__(
+        self, epoch: Epoch, member: str, vault: Vault, mailer: Mailer, refused: Callable[[int, str, str], None]
+    ) -> None:
         self._epoch, self._member, self._vault, self._mailer, self._refused = epoch, member, vault, mailer, refused
         self._add, self._requests = trio.open_memory_channel[CodeRequest](MAX_WAITING)
         self._waiting: set[tuple[int, str]] = set()
@@ -86,8 +87,12 @@ class CodeIssuer:
             except (Failed, RaftmftError) as error:
                 self._refused(request.link, request.address, f"no code was sent to {request.email}: {error}")
                 if not (isinstance(error, Rejected) and error.code == Code.LIMIT):
-                    log.warning("could not send the one-time code of link %d: %s", request.link, error,
-                                extra=fields(reason=str(error)))
+                    log.warning(
+                        "could not send the one-time code of link %d: %s",
+                        request.link,
+                        error,
+                        extra=fields(reason=str(error)),
+                    )
             finally:
                 self._waiting.discard((request.link, request.email))
             note_run()
@@ -95,8 +100,13 @@ class CodeIssuer:
     async def _issue(self, request: CodeRequest) -> None:
         """A paused cluster refuses both commands, as it refuses every use of a link."""
         code = new_code()
-        issue = (request.link, self._member, request.address, request.email,
-                 code_hash(request.token, request.email, code))
+        issue = (
+            request.link,
+            self._member,
+            request.address,
+            request.email,
+            code_hash(request.token, request.email, code),
+        )
         if self._epoch.level >= RELEASE_0_4:
             await self._epoch.value(ShareLinkCodeSend(*issue, await self._vault.seal(SEALED_AS, code.encode())))
         else:

@@ -35,7 +35,8 @@ class DraftOwners:
         draft, command, _ = await self._checked(worker, request)
         if request.draft or command.password_hash or command.emails:
             await self._epoch.value(
-                DraftProtect(command.session, draft.id, bool(command.password_hash), bool(command.emails)))
+                DraftProtect(command.session, draft.id, bool(command.password_hash), bool(command.emails))
+            )
         return draft
 
     @handles

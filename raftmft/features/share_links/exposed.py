@@ -54,31 +54,49 @@ def _exposed(state: StateView) -> Iterator[dict[str, Any]]:
     records = ShareLinkRecords(state.context, namespace)
     for tree_name, mount in _candidates(state):
         inode = namespace.mount_chain(mount)[-1]
-        owners = dict(state.rows(
-            "SELECT DISTINCT i.gid, u.name FROM dentries d JOIN inodes i ON i.id = d.inode LEFT JOIN users u ON "
-            "u.uid = i.gid WHERE d.parent = ? AND d.kind = ? AND CAST(d.name AS TEXT) GLOB ? AND "
-            "EXISTS (SELECT 1 FROM dentries WHERE parent = d.inode)", inode, DIRECTORY, _DATED))
+        owners = dict(
+            state.rows(
+                "SELECT DISTINCT i.gid, u.name FROM dentries d JOIN inodes i ON i.id = d.inode LEFT JOIN users u ON "
+                "u.uid = i.gid WHERE d.parent = ? AND d.kind = ? AND CAST(d.name AS TEXT) GLOB ? AND "
+                "EXISTS (SELECT 1 FROM dentries WHERE parent = d.inode)",
+                inode,
+                DIRECTORY,
+                _DATED,
+            )
+        )
         only_owner = next(iter(owners)) if len(owners) == 1 else 0  # several can read each other's files
         if owners and (readers := readers_of(namespace, records, mount, mount.below, inode, only_owner).text):
-            yield {"location": f"/{tree_name}{path_text(mount.below)}", "readers": readers,
-                   "owners": sorted(filter(None, owners.values()))}
+            yield {
+                "location": f"/{tree_name}{path_text(mount.below)}",
+                "readers": readers,
+                "owners": sorted(filter(None, owners.values())),
+            }
 
 
 def _candidates(state: StateView) -> Iterator[tuple[str, Mount]]:
     """Yields the name of a tree, and a directory in it that a user may have seen under one of the two names."""
     for tree, folder in state.rows("SELECT id, name FROM folders WHERE files > 0 ORDER BY name"):
         division = Division(state.rows(GRANTS_QUERY, folder))
-        places: set[Path] = {below for below, points in division.mount_points.items()
-                             if any(at.encode()[1:] in _NAMES for at in points)}
+        places: set[Path] = {
+            below for below, points in division.mount_points.items() if any(at.encode()[1:] in _NAMES for at in points)
+        }
         places.update((name,) for name in _NAMES)
         for above in division.ancestors:  # this includes the subdirectories of removed users
             parent = state.fs.namespace.mount_chain(Mount((), tree, tree, folder, above))[-1]
-            places.update((*above, *names) for names in state.rows(
-                "SELECT d.name, s.name FROM dentries d CROSS JOIN dentries s ON s.parent = d.inode "
-                "WHERE d.parent = ? AND d.kind = ? AND s.name IN (?, ?)", parent, DIRECTORY, *_NAMES))
+            places.update(
+                (*above, *names)
+                for names in state.rows(
+                    "SELECT d.name, s.name FROM dentries d CROSS JOIN dentries s ON s.parent = d.inode "
+                    "WHERE d.parent = ? AND d.kind = ? AND s.name IN (?, ?)",
+                    parent,
+                    DIRECTORY,
+                    *_NAMES,
+                )
+            )
         yield from ((f":{folder}", Mount((), tree, tree, folder, place)) for place in sorted(places))
     for uid, home, user in state.rows(
-            "SELECT uid, home, name FROM users WHERE uid IN (SELECT uid FROM share_links) ORDER BY name"):
+        "SELECT uid, home, name FROM users WHERE uid IN (SELECT uid FROM share_links) ORDER BY name"
+    ):
         yield from ((user, Mount((), uid, home, "", (name,))) for name in _NAMES)
 
 
@@ -114,14 +132,26 @@ class ExposedDirectories:
         """Yields the entry for the status, if there is such a directory."""
         if count := len(self._found):
             more = f" and {counted(count - 1, 'other directory', 'other directories')}" if count > 1 else ""
-            yield Entry("exposed-sendings", count, "Other people can read the files that users have sent or requested "
-                        f"in {clipped_error(self._found[0]['location'])}{more}.", "raftmft link exposed",
-                        rank=FILES_MISSING)
+            yield Entry(
+                "exposed-sendings",
+                count,
+                "Other people can read the files that users have sent or requested "
+                f"in {clipped_error(self._found[0]['location'])}{more}.",
+                "raftmft link exposed",
+                rank=FILES_MISSING,
+            )
 
     def operations(self) -> list[Operation]:
         """Returns the operation behind `raftmft link exposed`."""
-        return [Operation("GET", f"{V1}/exposed-sendings", "List the Sent and Received directories that others can "
-                          "read", self._list, {"directories": [_DIRECTORY]})]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/exposed-sendings",
+                "List the Sent and Received directories that others can read",
+                self._list,
+                {"directories": [_DIRECTORY]},
+            )
+        ]
 
     async def _list(self, _call: Call) -> Any:
         await self._epoch.barrier()

@@ -34,9 +34,15 @@ from raftmft.wire.worker.https_logins import LINK
 class ShareLinksFeature(Feature):
     """Serves the links' owners and visitors on the HTTPS port."""
 
-    omissions = (Omission("share_links", "share and request links of users",
-                          "SELECT DISTINCT name FROM share_links JOIN users USING (uid)",
-                          "their owners must create new ones", WEB_ACCESS),)
+    omissions = (
+        Omission(
+            "share_links",
+            "share and request links of users",
+            "SELECT DISTINCT name FROM share_links JOIN users USING (uid)",
+            "their owners must create new ones",
+            WEB_ACCESS,
+        ),
+    )
     revocations = staticmethod(revocations)
 
     def __init__(self, node: Node) -> None:
@@ -47,16 +53,28 @@ class ShareLinksFeature(Feature):
         node.https_services.handlers.append(self._deletion)
         hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
         self._mailer = mailer = node.features.get(MailFeature).mailer
-        self._visitors = LinkVisitors(self._machine, node.epoch, node.me, Proofs(node.keys.present), node.vault,
-                                      mailer, hashing, node.logins.queue.link, node.logins.failed)
+        self._visitors = LinkVisitors(
+            self._machine,
+            node.epoch,
+            node.me,
+            Proofs(node.keys.present),
+            node.vault,
+            mailer,
+            hashing,
+            node.logins.queue.link,
+            node.logins.failed,
+        )
         node.https_services.logins.verifiers[LINK] = self._visitors.verify
         owners = LinkOwners(self._machine, node.epoch, node.settings, node.vault, mailer, hashing)
         node.https_services.handlers += [self._visitors, owners, DraftOwners(self._machine, node.epoch, owners)]
         node.https_services.handlers.append(LinkChangeRequests(node.epoch, mailer, owners))
 
     def tasks(self) -> list[Task]:
-        return [Task("share-links", self._visitors.run), Task("exposed-sendings", self._exposed.run),
-                self._deletion.task]
+        return [
+            Task("share-links", self._visitors.run),
+            Task("exposed-sendings", self._exposed.run),
+            self._deletion.task,
+        ]
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
@@ -67,5 +85,8 @@ class ShareLinksFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*ShareLinksApi(node.state, node.epoch, node.settings, self._mailer).operations(),
-                *LinkPreviews(node.state, node.epoch).operations(), *self._exposed.operations()]
+        return [
+            *ShareLinksApi(node.state, node.epoch, node.settings, self._mailer).operations(),
+            *LinkPreviews(node.state, node.epoch).operations(),
+            *self._exposed.operations(),
+        ]

@@ -18,8 +18,14 @@ MAX_EXAMINED, MAX_TERMS = 5000, 500_000
 """A page ends early after this many links or search terms, so that a rare match does not make a request time out."""
 
 
-async def search(machine: Machine, is_wanted: Callable[[LinkRecord], bool], user: str | None, text: str, before: int,
-                 limit: int = PAGE_LINKS) -> tuple[list[LinkRecord], int | None]:
+async def search(
+    machine: Machine,
+    is_wanted: Callable[[LinkRecord], bool],
+    user: str | None,
+    text: str,
+    before: int,
+    limit: int = PAGE_LINKS,
+) -> tuple[list[LinkRecord], int | None]:
     """Returns a page of records, newest first, and the next value of `before`, or None at the end. Raises Rejected.
 
     Unless `text` is empty, it must match an address, a visitor's name, or the name of a file or folder.

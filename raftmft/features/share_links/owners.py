@@ -56,8 +56,15 @@ MAX_HASHING_OF_USER = 8
 class LinkOwners:
     """Creates, sends, lists and revokes links. `threads` limits the threads that hash passwords."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings, vault: Vault, mailer: Mailer,
-                 threads: trio.CapacityLimiter) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        settings: Settings,
+        vault: Vault,
+        mailer: Mailer,
+        threads: trio.CapacityLimiter,
+    ) -> None:
         self._machine, self._epoch, self._threads, self._vault, self._mailer = machine, epoch, threads, vault, mailer
         self._records, self._settings = machine.share_links.records, settings
         self._hashing: Counter[str] = Counter()
@@ -66,8 +73,9 @@ class LinkOwners:
     async def _create(self, worker: Worker, request: m.CreateLink) -> m.CreatedLink:
         return await self.commit(*await self.command_of(worker, request), request.origin)
 
-    async def command_of(self, worker: Worker, request: m.CreateLink, *,
-                         is_private: bool = False) -> tuple[ShareLinkCreate, str]:
+    async def command_of(
+        self, worker: Worker, request: m.CreateLink, *, is_private: bool = False
+    ) -> tuple[ShareLinkCreate, str]:
         """Makes the node's checks of a new link, and returns its command and its token. Raises Rejected."""
         user = worker.sessions[own_session(worker, request.session)]
         # The expiry is compared with the leader's time, which may differ from this host's.
@@ -87,13 +95,32 @@ class LinkOwners:
             self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
         expires_ms, token = self.expiry_ms(request.expires), new_token()
         password_hash = await self._hashed(user, request) if is_allowed and request.password else ""
-        terms = (request.session, request.kind, request.path, token_hash(token), expires_ms, password_hash,
-                 emails[:MAX_EMAILS + 1], request.max_downloads)
+        terms = (
+            request.session,
+            request.kind,
+            request.path,
+            token_hash(token),
+            expires_ms,
+            password_hash,
+            emails[: MAX_EMAILS + 1],
+            request.max_downloads,
+        )
         most = details.max_per_recipient
         send = partial(ShareLinkSendLimited, max_per_recipient=most) if most else ShareLinkSend
-        command = (ShareLinkCreate(*terms) if not has_details else send(
-            *terms, tuple([await self.addressee(email) for email in recipients]), tuple(request.names),
-            details.message, details.shows_sender, details.notifies, details.asks_name, details.max_bytes))
+        command = (
+            ShareLinkCreate(*terms)
+            if not has_details
+            else send(
+                *terms,
+                tuple([await self.addressee(email) for email in recipients]),
+                tuple(request.names),
+                details.message,
+                details.shows_sender,
+                details.notifies,
+                details.asks_name,
+                details.max_bytes,
+            )
+        )
         return command, token
 
     async def commit(self, command: ShareLinkCreate, token: str, origin: str) -> m.CreatedLink:
@@ -107,13 +134,24 @@ class LinkOwners:
     async def _list(self, worker: Worker, request: m.ListLinks) -> m.OwnLinks:
         user, records = worker.sessions[own_session(worker, request.session)], self._records
         await self._epoch.barrier()
-        links = [self._shown(link, request.origin, is_brief=True)
-                 async for link in Walk().over(records.active(now_ms(), user), QUERY_COST)]
+        links = [
+            self._shown(link, request.origin, is_brief=True)
+            async for link in Walk().over(records.active(now_ms(), user), QUERY_COST)
+        ]
         has_details = self._epoch.level >= RELEASE_0_4
         can_mail = has_details and not self._mailer.obstacle(notices.TEMPLATE)
-        return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS, not code_obstacle(self._mailer),
-                          can_mail, can_mail and self._has_address(user), has_details, records.protections_of(user),
-                          password_requirements(self._machine.options, ""), self._epoch.level >= RELEASE_0_5)
+        return m.OwnLinks(
+            links,
+            records.kinds_of(user),
+            records.max_age_ms // DAY_MS,
+            not code_obstacle(self._mailer),
+            can_mail,
+            can_mail and self._has_address(user),
+            has_details,
+            records.protections_of(user),
+            password_requirements(self._machine.options, ""),
+            self._epoch.level >= RELEASE_0_5,
+        )
 
     @handles
     async def _show(self, worker: Worker, request: m.ShowLink) -> m.UsedLink:
@@ -128,8 +166,11 @@ class LinkOwners:
     @handles
     async def _history(self, worker: Worker, request: m.ListEndedLinks) -> m.EndedLinks:
         def is_wanted(record: LinkRecord) -> bool:
-            return bool(record.reason or request.text.strip()) and record.has_owner and (
-                not request.is_stored or self._machine.share_links.history.has_content(record.link.id))
+            return (
+                bool(record.reason or request.text.strip())
+                and record.has_owner
+                and (not request.is_stored or self._machine.share_links.history.has_content(record.link.id))
+            )
 
         user = worker.sessions[own_session(worker, request.session)]
         await self._epoch.barrier()
@@ -138,8 +179,11 @@ class LinkOwners:
 
     @handles
     async def _withdraw(self, worker: Worker, request: m.WithdrawLink) -> None:
-        await self._epoch.value(ShareLinkWithdraw(request.link, email_of(request.email)[:MAX_ADDRESS_CHARS],
-                                                  own_session(worker, request.session)))
+        await self._epoch.value(
+            ShareLinkWithdraw(
+                request.link, email_of(request.email)[:MAX_ADDRESS_CHARS], own_session(worker, request.session)
+            )
+        )
 
     @handles
     async def _revoke(self, worker: Worker, request: m.RevokeLink) -> None:
@@ -147,12 +191,16 @@ class LinkOwners:
 
     def _check_mail(self, user: str, *, has_codes: bool, has_recipients: bool, notifies: bool) -> None:
         """Refuses a link whose messages could not be sent."""
-        if problem := ((has_codes and code_obstacle(self._mailer))
-                       or ((has_recipients or notifies) and self._mailer.obstacle(notices.TEMPLATE))):
+        if problem := (
+            (has_codes and code_obstacle(self._mailer))
+            or ((has_recipients or notifies) and self._mailer.obstacle(notices.TEMPLATE))
+        ):
             raise Rejected(Code.CONFLICT, problem)
         if notifies and not self._has_address(user):
-            raise Rejected(Code.CONFLICT, "you cannot be notified, because your account has no email address; ask an "
-                                          "administrator to add it")
+            raise Rejected(
+                Code.CONFLICT,
+                "you cannot be notified, because your account has no email address; ask an administrator to add it",
+            )
 
     def _has_address(self, user: str) -> bool:
         return bool(self._machine.catalog.terms(USER, user).get(EMAIL))
@@ -191,20 +239,41 @@ class LinkOwners:
         details, records = link.details, self._records
         selected, names = self._machine.share_links.history.names(link, 1 if is_brief else MAX_SELECTED)
         record = self._machine.share_links.history.get(link.id, now_ms()) or LinkRecord(link, "")
-        return m.OwnLink(link.id, link.kind, link.path, bool(link.version), record.ended_ms, record.reason,
-                         link.created_ms, link.expires_ms,
-                         bool(link.password_hash), link.emails, link.max_downloads, link.downloads, link.uploads,
-                         link.used_ms, record.problem or records.status(link, now_ms()),
-                         [] if record.reason else
-                         warnings_of(self._machine, self._settings, self._mailer, link, origin),
-                         m.LinkDetails("" if is_brief else details.message, details.shows_sender, details.notifies,
-                                       details.asks_name, details.max_bytes, details.max_per_recipient),
-                         details.used_bytes, selected, names,
-                         [m.LinkRecipient(*one, self._machine.share_links.mail_problems.of(link.id, one.email))
-                          for one in records.recipients(link.id)],
-                         records.is_private(link),
-                         *(self._machine.sendings.expiry.content_of(link.id) if records.is_private(link)
-                           else ("", 0)))
+        return m.OwnLink(
+            link.id,
+            link.kind,
+            link.path,
+            bool(link.version),
+            record.ended_ms,
+            record.reason,
+            link.created_ms,
+            link.expires_ms,
+            bool(link.password_hash),
+            link.emails,
+            link.max_downloads,
+            link.downloads,
+            link.uploads,
+            link.used_ms,
+            record.problem or records.status(link, now_ms()),
+            [] if record.reason else warnings_of(self._machine, self._settings, self._mailer, link, origin),
+            m.LinkDetails(
+                "" if is_brief else details.message,
+                details.shows_sender,
+                details.notifies,
+                details.asks_name,
+                details.max_bytes,
+                details.max_per_recipient,
+            ),
+            details.used_bytes,
+            selected,
+            names,
+            [
+                m.LinkRecipient(*one, self._machine.share_links.mail_problems.of(link.id, one.email))
+                for one in records.recipients(link.id)
+            ],
+            records.is_private(link),
+            *(self._machine.sendings.expiry.content_of(link.id) if records.is_private(link) else ("", 0)),
+        )
 
 
 def _tidied(message: str) -> str:

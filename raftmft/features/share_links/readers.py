@@ -40,13 +40,17 @@ class Readers(NamedTuple):
     @property
     def text(self) -> str:
         """A phrase like "ann, bob and the visitors of a share link", or "" if there is nobody."""
-        parts = [*self.users, *["possibly other users"] * self.has_more,
-                 *["the visitors of a share link"] * self.is_linked]
+        parts = [
+            *self.users,
+            *["possibly other users"] * self.has_more,
+            *["the visitors of a share link"] * self.is_linked,
+        ]
         return " and ".join(filter(None, [", ".join(parts[:-1]), *parts[-1:]]))
 
 
-def readers_of(namespace: Namespace, records: ShareLinkRecords, mount: Mount, place: Path, inode: int,
-               owner: int) -> Readers:
+def readers_of(
+    namespace: Namespace, records: ShareLinkRecords, mount: Mount, place: Path, inode: int, owner: int
+) -> Readers:
     """Returns the readers of the directory `inode`, which is at `place` in the mount's tree. `owner` is a uid."""
     profiles, is_linked = namespace.profiles, records.shares(inode)
     users: set[str] = set()
@@ -63,8 +67,12 @@ def _grantees(catalog: Catalog, folder: str, place: Path) -> Iterator[str]:
     """Yields the names of those to whom a grant may give the right to read at `place`. Their views decide."""
     text = b"/".join((b"", *place, b"")).decode(errors="replace")
     for kind, name, rights, granted in catalog.rows(
-            "SELECT kind, name, rights, subdirectory || rtrim(path, '/') || '/' AS granted FROM grants "
-            "WHERE folder = ? AND (instr(?, granted) = 1 OR instr(subdirectory, ?))", folder, text, USER_PLACEHOLDER):
+        "SELECT kind, name, rights, subdirectory || rtrim(path, '/') || '/' AS granted FROM grants "
+        "WHERE folder = ? AND (instr(?, granted) = 1 OR instr(subdirectory, ?))",
+        folder,
+        text,
+        USER_PLACEHOLDER,
+    ):
         if not rights_of(rights) & READ:
             continue
         match = re.match(re.escape(granted).replace(re.escape(USER_PLACEHOLDER), "([^/]+)"), text)
@@ -82,8 +90,14 @@ def readers_warning(machine: Machine, user: str, path: Path) -> str:
         return ""
     need(found.rights, WRITE)
     mount = found.rule.mount
-    readers = readers_of(namespace, machine.share_links.records, mount, mount.in_tree(found.path),
-                         found.inode or found.parent, namespace.view(user).uid)
+    readers = readers_of(
+        namespace,
+        machine.share_links.records,
+        mount,
+        mount.in_tree(found.path),
+        found.inode or found.parent,
+        namespace.view(user).uid,
+    )
     return readers.text and f"the files in this folder can also be read by {readers.text}"
 
 

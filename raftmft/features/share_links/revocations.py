@@ -14,17 +14,34 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
     is_usable = "(max_downloads = 0 OR downloads < max_downloads)"
     later = new.by_key(f"SELECT token_hash, {is_usable} FROM share_links", level=WEB_ACCESS)
     for link, token_hash, owner in old.rows(
-            f"SELECT id, token_hash, name FROM share_links JOIN users USING (uid) WHERE {is_usable} AND expires_ms > ? "
-            "ORDER BY id", now_ms, level=WEB_ACCESS):
+        f"SELECT id, token_hash, name FROM share_links JOIN users USING (uid) WHERE {is_usable} AND expires_ms > ? "
+        "ORDER BY id",
+        now_ms,
+        level=WEB_ACCESS,
+    ):
         if not later.get(token_hash):
-            yield Revocation("link", f"{link} of {owner}", "used up" if token_hash in later else "revoked", "revoke it",
-                             (c.ShareLinkRevoke(link, actor=ACTOR),))
+            yield Revocation(
+                "link",
+                f"{link} of {owner}",
+                "used up" if token_hash in later else "revoked",
+                "revoke it",
+                (c.ShareLinkRevoke(link, actor=ACTOR),),
+            )
     # A recipient who was withdrawn and added again has another token.
-    valid = new.by_key("SELECT link || ' ' || email, iif(is_withdrawn, '', token_hash) FROM link_recipients "
-                       "WHERE link IN (SELECT id FROM share_links)", level=RELEASE_0_4)
+    valid = new.by_key(
+        "SELECT link || ' ' || email, iif(is_withdrawn, '', token_hash) FROM link_recipients "
+        "WHERE link IN (SELECT id FROM share_links)",
+        level=RELEASE_0_4,
+    )
     for link, email, token_hash in old.rows(
-            "SELECT link, email, token_hash FROM link_recipients WHERE NOT is_withdrawn ORDER BY link, email",
-            level=RELEASE_0_4):
+        "SELECT link, email, token_hash FROM link_recipients WHERE NOT is_withdrawn ORDER BY link, email",
+        level=RELEASE_0_4,
+    ):
         if valid.get(f"{link} {email}", token_hash) != token_hash:
-            yield Revocation("link", f"{link} for {email}", "withdrawn", "withdraw it",
-                             (c.ShareLinkWithdraw(link, email, actor=ACTOR),))
+            yield Revocation(
+                "link",
+                f"{link} for {email}",
+                "withdrawn",
+                "withdraw it",
+                (c.ShareLinkWithdraw(link, email, actor=ACTOR),),
+            )

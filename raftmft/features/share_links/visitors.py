@@ -65,8 +65,18 @@ class _Refusal(NamedTuple):
 class LinkVisitors:
     """Finds and unlocks links, and counts their downloads. Keep `run` running."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, member: str, proofs: Proofs, vault: Vault, mailer: Mailer,
-                 threads: trio.CapacityLimiter, queue: Stage, failed_logins: FailedLogins) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        member: str,
+        proofs: Proofs,
+        vault: Vault,
+        mailer: Mailer,
+        threads: trio.CapacityLimiter,
+        queue: Stage,
+        failed_logins: FailedLogins,
+    ) -> None:
         self._machine, self._epoch, self._member, self._proofs, self._threads = machine, epoch, member, proofs, threads
         self._links, self._queue = machine.share_links, queue
         self._codes = CodeIssuer(epoch, member, vault, mailer, self._refused)
@@ -76,8 +86,9 @@ class LinkVisitors:
         self._timed_s = -math.inf
         self._turns: dict[int, trio.Lock] = {}
         self._refusals: dict[tuple[int, str], _Refusal] = {}
-        self._recorder: Batcher[None] = Batcher(self._record_refusals, delay_s=REFUSAL_DELAY_S, most_at_once=1,
-                                                most_waiting=1)
+        self._recorder: Batcher[None] = Batcher(
+            self._record_refusals, delay_s=REFUSAL_DELAY_S, most_at_once=1, most_waiting=1
+        )
 
     async def run(self) -> None:
         """Sends codes and audits refusals, until cancelled."""
@@ -126,17 +137,33 @@ class LinkVisitors:
                 left += self._own_downloads_left(link, email, request.address, unfinished)
                 if request.is_detailed:
                     used_up = self._links.downloads.limits.used_up(
-                        link, email, {one.id for one in unfinished if one.may_repeat(now_ms())})
+                        link, email, {one.id for one in unfinished if one.may_repeat(now_ms())}
+                    )
             # This proof never leaves the server. It changes only hourly, so that requests share a pooled session.
             proof = self._proofs.issue(link, email, (now_ms() // _PROOF_MS + 2) * _PROOF_MS)
             secret = f"{request.token} {proof} {identity} {request.name if link.kind == REQUEST else ''}"
         content, details = self._machine.namespace.content(link.inode), link.details
-        return m.OpenedLink(link.kind, link.path, content[1].size if content else None, link.expires_ms,
-                            min(left, default=None), bool(link.password_hash), bool(link.emails),
-                            any(one.may_repeat(now_ms()) for one in unfinished), secret, cookie, identity,
-                            bool(link.recipient), bool(details.selected) or self._links.records.is_private(link),
-                            self._links.records.sender_of(link) if details.shows_sender or link.recipient else None,
-                            details.message, details.asks_name, details.bytes_left, details.max_per_recipient, used_up)
+        return m.OpenedLink(
+            link.kind,
+            link.path,
+            content[1].size if content else None,
+            link.expires_ms,
+            min(left, default=None),
+            bool(link.password_hash),
+            bool(link.emails),
+            any(one.may_repeat(now_ms()) for one in unfinished),
+            secret,
+            cookie,
+            identity,
+            bool(link.recipient),
+            bool(details.selected) or self._links.records.is_private(link),
+            self._links.records.sender_of(link) if details.shows_sender or link.recipient else None,
+            details.message,
+            details.asks_name,
+            details.bytes_left,
+            details.max_per_recipient,
+            used_up,
+        )
 
     def _own_downloads_left(self, link: ShareLink, email: str, address: str, unfinished: list[Unfinished]) -> list[int]:
         """Returns what the limit per recipient leaves of a shared file, or [] for a folder. Raises Rejected."""
@@ -168,8 +195,10 @@ class LinkVisitors:
         self._codes.check_ready()
         if email not in link.emails:
             self._refused(link.id, request.address, "a code was requested for an address that is not listed")
-        elif not (self._links.unlocking.may_send(link, email, now_ms())
-                  and self._codes.add(CodeRequest(link.id, request.token, request.address, email))):
+        elif not (
+            self._links.unlocking.may_send(link, email, now_ms())
+            and self._codes.add(CodeRequest(link.id, request.token, request.address, email))
+        ):
             self._refused(link.id, request.address, f"no code was sent to {email}: too many were requested")
 
     @handles
@@ -179,8 +208,11 @@ class LinkVisitors:
         if link.emails:
             email = link.recipient or email_of(request.email)[:MAX_ADDRESS_CHARS]
             self._check_attempt(link.id, request.address)
-            value = await self._epoch.value(c.ShareLinkCodeRedeem(
-                link.id, self._member, request.address, email, code_hash(request.token, email, request.code)))
+            value = await self._epoch.value(
+                c.ShareLinkCodeRedeem(
+                    link.id, self._member, request.address, email, code_hash(request.token, email, request.code)
+                )
+            )
             if not value["is_correct"]:
                 raise Rejected(m.WRONG_GUESS, "the code is wrong, was already used or has expired; ask for a new one")
         return self._proofs.issue(link, email, now_ms() + _PROOF_MS)
@@ -269,7 +301,8 @@ class LinkVisitors:
                 self._check_may_guess(address)
                 is_correct = await self._recent.result(
                     (link.password_hash, str(parse_host(address)), password),
-                    lambda: self._attempt(link, password, address))
+                    lambda: self._attempt(link, password, address),
+                )
         finally:
             self._waiting -= Counter([link.id])
             if not self._waiting[link.id]:

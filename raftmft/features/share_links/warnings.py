@@ -24,8 +24,18 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.text.display import clipped
 
-_INTERNAL_DOMAINS = (".localhost", ".local", ".localdomain", ".internal", ".intranet", ".lan", ".corp", ".home",
-                     ".home.arpa", ".svc")
+_INTERNAL_DOMAINS = (
+    ".localhost",
+    ".local",
+    ".localdomain",
+    ".internal",
+    ".intranet",
+    ".lan",
+    ".corp",
+    ".home",
+    ".home.arpa",
+    ".svc",
+)
 _EVERYWHERE = frozenset({"*", "0.0.0.0/0"})
 
 
@@ -40,8 +50,10 @@ def warnings_of(machine: Machine, settings: Settings, mailer: Mailer, link: Shar
 def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
     profile, namespace = machine.profiles.of(link.user), machine.namespace
     if networks := [text for text in profile.each("networks") if _EVERYWHERE.isdisjoint(text.split(","))]:
-        yield (f"the link works only from the networks in which {link.user} may log in "
-               f"({clipped(' and '.join(networks))}); an administrator can allow others")
+        yield (
+            f"the link works only from the networks in which {link.user} may log in "
+            f"({clipped(' and '.join(networks))}); an administrator can allow others"
+        )
     if hours := profile.each("hours"):
         yield f"the link works only during the login hours of {link.user} ({clipped(' and '.join(hours))})"
     if (expires := profile.own.get("expires")) and moment_ms(expires) < link.expires_ms:
@@ -55,8 +67,10 @@ def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
         if readers := readers_warning(machine, link.user, link.path):
             yield readers
         if profile.view.is_private(link.path) and _has_rule_for_received(machine, link.user):
-            yield ("the server processes files in /Received, but not those of a private request; move them there, or "
-                   "request them into that folder")
+            yield (
+                "the server processes files in /Received, but not those of a private request; move them there, or "
+                "request them into that folder"
+            )
         owner = Principal(0, "", "", link.uid, link.user, read_only=0, enabled=1)
         try:
             namespace.quota(owner, namespace.tree_of(link.inode)).check(1, 1)
@@ -67,19 +81,25 @@ def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
 def _has_rule_for_received(machine: Machine, user: str) -> bool:
     """Returns whether an upload rule names the directory in which requested files arrived before release 0.5.0."""
     facts = machine.rules.facts(user=user, path="/Received")
-    return any(f"/{rule.spec.get('path')}".rstrip("/").endswith("/Received")
-               for rule in machine.rules.reaching(UPLOAD, facts | machine.rules.protocol_facts(None, HTTPS)))
+    return any(
+        f"/{rule.spec.get('path')}".rstrip("/").endswith("/Received")
+        for rule in machine.rules.reaching(UPLOAD, facts | machine.rules.protocol_facts(None, HTTPS))
+    )
 
 
 def _of_server(machine: Machine, settings: Settings, origin: str) -> Iterator[str]:
     if not (url := machine.options.get(PUBLIC_URL_KEY) or origin):
         yield f"the link has the address that its owner used, which may be internal; set the option {PUBLIC_URL_KEY}"
     elif host := _internal_host(url):
-        yield (f"the address {clipped(host)} cannot be reached from the internet; an administrator can set a public "
-               f"one in the option {PUBLIC_URL_KEY}")
+        yield (
+            f"the address {clipped(host)} cannot be reached from the internet; an administrator can set a public "
+            f"one in the option {PUBLIC_URL_KEY}"
+        )
     elif settings.https_port and not settings.https_certificate and not machine.options.get(HTTPS_PROXIES_KEY):
-        yield ("the server uses the cluster's own certificate, which visitors' browsers do not trust; an administrator "
-               "can set https_certificate")
+        yield (
+            "the server uses the cluster's own certificate, which visitors' browsers do not trust; an administrator "
+            "can set https_certificate"
+        )
 
 
 def _internal_host(url: str) -> str:

@@ -29,12 +29,19 @@ class Accounts:
         self.is_limited = part is not None
         self.periods, self._holders = cache(self._periods), cache(self.names.holders)
         self._renamed_away = cache(
-            lambda name: {self._narrowed(one): new for one, new in self.names.renamed_away(name).items()})
+            lambda name: {self._narrowed(one): new for one, new in self.names.renamed_away(name).items()}
+        )
 
     def owner(self, name: str, index: int) -> str | None:
         """Returns today's name of the user in a record, or None if that user was removed or is not visible."""
-        return next((holder for holder in self._holders(name)
-                     if any(period.has(name, index) for period in self.periods(holder))), None)
+        return next(
+            (
+                holder
+                for holder in self._holders(name)
+                if any(period.has(name, index) for period in self.periods(holder))
+            ),
+            None,
+        )
 
     def listed_under(self, name: str, index: int) -> str:
         """Returns the latest name of the user in a record, even if that user was removed."""
@@ -47,14 +54,18 @@ class Accounts:
     def shown(self, transfer: Transfer) -> Transfer:
         """Returns a visible transfer with its `account`, and without the details that a manager may not see."""
         is_hidden = self.is_limited and (transfer.result == PENDING or transfer.reason in _INTERNAL_REASONS)
-        return replace(transfer, account=self.owner(transfer.user, transfer.raft_index),
-                       detail="" if is_hidden else transfer.detail)
+        return replace(
+            transfer,
+            account=self.owner(transfer.user, transfer.raft_index),
+            detail="" if is_hidden else transfer.detail,
+        )
 
     def scope(self, user: str | None, *, any_holder: bool = False) -> Scope | None:
         """Returns the accounts that a filter selects, or None if the names in the records alone decide."""
         if self._part is not None:
-            users = {user} if user is not None else {
-                name for group in self._part for name in self._catalog.members(group)}
+            users = (
+                {user} if user is not None else {name for group in self._part for name in self._catalog.members(group)}
+            )
             pairs = [*((name, name) for name in users), *self.names.former_of_all(list(users))]
             return Scope(pairs, self.periods, is_limited=True)
         if user is None or any_holder or (periods := self.names.selected(user, self._narrowed)) == [Period(user)]:
@@ -71,8 +82,12 @@ class Accounts:
 
     def removed_ms(self, name: str) -> int:
         """Returns when a user of this name was last removed, or 0."""
-        return int(self._db.execute("SELECT max(time) FROM moves WHERE source = ? AND target IS NULL",
-                                    (f"/{name}",)).fetchone()[0] or 0)
+        return int(
+            self._db.execute(
+                "SELECT max(time) FROM moves WHERE source = ? AND target IS NULL", (f"/{name}",)
+            ).fetchone()[0]
+            or 0
+        )
 
     def _periods(self, user: str) -> list[Period]:
         if not self._managers.has(self._part, user):
@@ -88,8 +103,9 @@ class Accounts:
 class Scope:
     """Some users. `names` has those that have had each name. Each is checked only when a search meets its name."""
 
-    def __init__(self, users_and_names: Iterable[tuple[str, str]], periods: Callable[[str], list[Period]], *,
-                 is_limited: bool) -> None:
+    def __init__(
+        self, users_and_names: Iterable[tuple[str, str]], periods: Callable[[str], list[Period]], *, is_limited: bool
+    ) -> None:
         self._periods, self.is_limited = periods, is_limited
         self.names: dict[str, list[str]] = defaultdict(list)
         for user, name in users_and_names:
@@ -97,8 +113,11 @@ class Scope:
 
     def has(self, name: str, first: int, last: int) -> bool:
         """Returns whether a name meant one of the accounts at any Raft index from `first` through `last`."""
-        return any(period.name == name and period.since <= last and first < period.until
-                   for user in self.names.get(name, ()) for period in self._periods(user))
+        return any(
+            period.name == name and period.since <= last and first < period.until
+            for user in self.names.get(name, ())
+            for period in self._periods(user)
+        )
 
 
 @contextmanager

@@ -29,23 +29,69 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import clipped
 
 MAX_GLOB_CHARS = 1024
-TRANSFER = {"id": str, "kind": str, "time": str, "user": str, "name": str, "path": str, "location": str,
-            "size": (int, None), "digest": (str, None), "result": str, "reason": str, "detail": str, "times": int,
-            "delivery": str, "address": str, "client": str, "member": str, "session": (int, None), "protocol": str,
-            "link": (int, None), "visitor_email": (str, None), "visitor_name": (str, None), "account": (str, None)}
-STEP = {"time": str, "index": int, "step": str, "text": str, "state": str, "user": str, "location": str,
-        "address": str, "client": str, "rule": str, "event": (int, None), "transfer": (str, None)}
-_COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str],
-                 "indexed_since": (str, None), **REMOVED}
+TRANSFER = {
+    "id": str,
+    "kind": str,
+    "time": str,
+    "user": str,
+    "name": str,
+    "path": str,
+    "location": str,
+    "size": (int, None),
+    "digest": (str, None),
+    "result": str,
+    "reason": str,
+    "detail": str,
+    "times": int,
+    "delivery": str,
+    "address": str,
+    "client": str,
+    "member": str,
+    "session": (int, None),
+    "protocol": str,
+    "link": (int, None),
+    "visitor_email": (str, None),
+    "visitor_name": (str, None),
+    "account": (str, None),
+}
+STEP = {
+    "time": str,
+    "index": int,
+    "step": str,
+    "text": str,
+    "state": str,
+    "user": str,
+    "location": str,
+    "address": str,
+    "client": str,
+    "rule": str,
+    "event": (int, None),
+    "transfer": (str, None),
+}
+_COMPLETENESS = {
+    "indexing": ({"done": int, "total": int, "error": str}, None),
+    "warnings": [str],
+    "indexed_since": (str, None),
+    **REMOVED,
+}
 ID = Field("id", "text", "the transfer's id", most=64)
-_SHOWN = Field("name", "text", "only the steps of the files that match this glob, such as one entry of an archive",
-               most=MAX_GLOB_CHARS)
+_SHOWN = Field(
+    "name",
+    "text",
+    "only the steps of the files that match this glob, such as one entry of an archive",
+    most=MAX_GLOB_CHARS,
+)
 _FILTERS = (
     Field("user", "text", "only transfers of this user, also under former names, or through this user's links"),
     ANY_HOLDER,
     Field("visitor", "text", "only transfers through links by a visitor whose address or name contains this text"),
-    Field("name", "text", "only files whose name matches this glob, or whose path does if it has a slash; case is "
-                          "ignored; later names and files that rules have derived count too", most=MAX_GLOB_CHARS),
+    Field(
+        "name",
+        "text",
+        "only files whose name matches this glob, or whose path does if it has a slash; case is "
+        "ignored; later names and files that rules have derived count too",
+        most=MAX_GLOB_CHARS,
+    ),
     Field("kind", "text", "only uploads or only downloads", choices=KINDS),
     Field("result", "text", "only transfers with this result", choices=RESULTS),
     Field("failed", "flag", "only transfers that have failed, or whose delivery by a rule has failed"),
@@ -60,8 +106,9 @@ _FILTERS = (
 def no_such_transfer(transfer_id: str, removed: Removed) -> Rejected:
     """Returns the error for an id that names no transfer."""
     if (parsed := parse_id(transfer_id)) and removed.affects(parsed[0] - 1):
-        return Rejected(Code.NOT_FOUND, f"there is no transfer {transfer_id}: {removed.notice}; look in an older "
-                                        "export or backup")
+        return Rejected(
+            Code.NOT_FOUND, f"there is no transfer {transfer_id}: {removed.notice}; look in an older export or backup"
+        )
     return Rejected(Code.NOT_FOUND, f"there is no transfer {clipped(transfer_id, 64)}; see raftmft transfer list")
 
 
@@ -74,12 +121,30 @@ class TransfersApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/transfers", "List uploads and downloads with their results, newest first",
-                      self._list, {"transfers": [{**TRANSFER, "matched": [str]}], "next": (str, None),
-                                   "other_holders": bool, **_COMPLETENESS}, query=_FILTERS, managers=True),
-            Operation("GET", f"{V1}/transfers/{{id}}", "Show a transfer and the timeline of its file", self._show,
-                      {**TRANSFER, "locations": [str], "more": bool, "limited": bool, "timeline": [STEP],
-                       **_COMPLETENESS}, where=(ID,), query=(_SHOWN,), managers=True),
+            Operation(
+                "GET",
+                f"{V1}/transfers",
+                "List uploads and downloads with their results, newest first",
+                self._list,
+                {
+                    "transfers": [{**TRANSFER, "matched": [str]}],
+                    "next": (str, None),
+                    "other_holders": bool,
+                    **_COMPLETENESS,
+                },
+                query=_FILTERS,
+                managers=True,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/transfers/{{id}}",
+                "Show a transfer and the timeline of its file",
+                self._show,
+                {**TRANSFER, "locations": [str], "more": bool, "limited": bool, "timeline": [STEP], **_COMPLETENESS},
+                where=(ID,),
+                query=(_SHOWN,),
+                managers=True,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -91,8 +156,13 @@ class TransfersApi:
         page = await self._transfers.page(TransferQuery(**query), call.actor)
         members = self._machine.members.names()
         rows = [{**_row(transfer, members), "matched": list(transfer.matched)} for transfer in page.transfers]
-        return {"transfers": rows, "next": page.next, "other_holders": page.hides_holders,
-                **_completeness(page.completeness), **removal(self._machine.audit.removed, query)}
+        return {
+            "transfers": rows,
+            "next": page.next,
+            "other_holders": page.hides_holders,
+            **_completeness(page.completeness),
+            **removal(self._machine.audit.removed, query),
+        }
 
     async def _show(self, call: Call) -> Any:
         timeline = await self._transfers.timeline(call.path["id"], call.query.get("name", ""), call.actor)
@@ -103,13 +173,33 @@ class TransfersApi:
         members = self._machine.members.names()
         steps = with_messages(self._machine.as2.messages, timeline)
         now = now_ms()
-        waits = [Step(now, self._machine.applied, "action", f"Rule {event.rule} waits for {text}", "retrying", "",
-                      event.facts["file"], "", "", event.rule, event.id, None)
-                 for event, text in self._machine.outages.waits(timeline.steps[0].raft_index, now)
-                 if not timeline.is_limited]
-        return {**_row(timeline.transfer, members), "locations": timeline.locations, "more": timeline.more,
-                "timeline": [_step(step) for step in (*steps, *waits)], **_completeness(timeline.completeness),
-                "limited": timeline.is_limited, **removal(removed, {})}
+        waits = [
+            Step(
+                now,
+                self._machine.applied,
+                "action",
+                f"Rule {event.rule} waits for {text}",
+                "retrying",
+                "",
+                event.facts["file"],
+                "",
+                "",
+                event.rule,
+                event.id,
+                None,
+            )
+            for event, text in self._machine.outages.waits(timeline.steps[0].raft_index, now)
+            if not timeline.is_limited
+        ]
+        return {
+            **_row(timeline.transfer, members),
+            "locations": timeline.locations,
+            "more": timeline.more,
+            "timeline": [_step(step) for step in (*steps, *waits)],
+            **_completeness(timeline.completeness),
+            "limited": timeline.is_limited,
+            **removal(removed, {}),
+        }
 
 
 def _row(transfer: Transfer, members: dict[str, str]) -> dict[str, Any]:
@@ -124,5 +214,8 @@ def _step(step: Step) -> dict[str, Any]:
 
 def _completeness(completeness: Completeness) -> dict[str, Any]:
     progress, since_ms = completeness.indexing, completeness.indexed_since_ms
-    return {"indexing": progress._asdict() if progress else None, "warnings": list(completeness.warnings),
-            "indexed_since": None if since_ms is None else iso(since_ms)}
+    return {
+        "indexing": progress._asdict() if progress else None,
+        "warnings": list(completeness.warnings),
+        "indexed_since": None if since_ms is None else iso(since_ms),
+    }

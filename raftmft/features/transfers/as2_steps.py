@@ -29,24 +29,45 @@ def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[Step]:
         texts = " ".join(step.text for step in steps if step.event == event)
         if f"{ADDED_TEXT}{event}" in texts:  # a batch also sends other files, but this file's steps name its messages
             named = ",".join(re.findall(r"AS2 message ([0-9]{1,16})", texts)[-MAX_MESSAGES:])
-            found += store.select(f"event > 0 AND event = ? AND (id IN ({named}) OR name = ? AND digest = ?) LIMIT ?",
-                                  event, timeline.transfer.name, timeline.transfer.digest, MAX_MESSAGES)
+            found += store.select(
+                f"event > 0 AND event = ? AND (id IN ({named}) OR name = ? AND digest = ?) LIMIT ?",
+                event,
+                timeline.transfer.name,
+                timeline.transfer.digest,
+                MAX_MESSAGES,
+            )
         else:
             found += store.select("event > 0 AND event = ? LIMIT ?", event, MAX_MESSAGES)
-    added = [Step(time_ms, message.id, step, text, state, "", first.location, "", "", "", None, None)
-             for message in found for time_ms, step, state, text in _steps_of(message)]
+    added = [
+        Step(time_ms, message.id, step, text, state, "", first.location, "", "", "", None, None)
+        for message in found
+        for time_ms, step, state, text in _steps_of(message)
+    ]
     return [first, *merge(sorted(added, key=lambda step: step.time_ms), steps, key=lambda step: step.time_ms)]
 
 
 def _steps_of(message: as2.Message) -> Iterator[tuple[int, str, str, str]]:
     is_incoming = message.direction == as2.IN
-    yield message.time_ms, "as2", OK, (
-        f"AS2 message {message.id} {'from' if is_incoming else 'to'} {message.partner}: {message.name}, Message-ID "
-        f"<{message.message_id}>" + (message.protection and f" ({message.protection})"))
+    yield (
+        message.time_ms,
+        "as2",
+        OK,
+        (
+            f"AS2 message {message.id} {'from' if is_incoming else 'to'} {message.partner}: {message.name}, Message-ID "
+            f"<{message.message_id}>" + (message.protection and f" ({message.protection})")
+        ),
+    )
     if message.state in _RECEIPTS and (message.mdn or not is_incoming):
         state, text = _RECEIPTS[message.state]
         detail = message.detail and f": {message.detail}"
         yield message.state_ms, "mdn", state, text.format(**message._asdict()) + detail
     if message.repeats:
-        yield message.repeated_ms, "as2", OK, (f"Message {message.id} was repeated {counted(message.repeats, 'time')}"
-                                               + ", and was not stored again" * is_incoming)
+        yield (
+            message.repeated_ms,
+            "as2",
+            OK,
+            (
+                f"Message {message.id} was repeated {counted(message.repeats, 'time')}"
+                + ", and was not stored again" * is_incoming
+            ),
+        )

@@ -70,13 +70,16 @@ def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[
 
 
 class BlockSearch:
-    """Finds the candidates for a query. Users and folders are compared by their hashes, so the caller must check them.
-    """
+    """Finds the candidates for a query. Users and folders are compared by their hashes, so the caller must check them."""
 
     def __init__(self, query: TransferQuery, scope: Scope | None = None) -> None:
-        self._classes = [number for (kind, result, is_undelivered), number in _CLASSES.items()
-                         if query.kind in (None, kind) and query.result in (None, result)
-                         and (not query.failed or result == FAILED or is_undelivered)]
+        self._classes = [
+            number
+            for (kind, result, is_undelivered), number in _CLASSES.items()
+            if query.kind in (None, kind)
+            and query.result in (None, result)
+            and (not query.failed or result == FAILED or is_undelivered)
+        ]
         self._scope, self._has_all_users = scope, scope is None and query.user is None
         self._users: dict[int, list[str]] = {}
         for name in scope.names if scope else [query.user or ""]:
@@ -105,31 +108,43 @@ class BlockSearch:
             steps = derived.find(db, number, self._glob) if self._glob and anywhere and self._finds_derived else {}
             if not sections and not steps:
                 continue
-            block = block or Block(row[1], *db.execute(
-                f"SELECT starts, rows, {'text' if self._glob else 'NULL'} FROM blocks WHERE rowid = ?",
-                row[:1]).fetchone())
+            block = block or Block(
+                row[1],
+                *db.execute(
+                    f"SELECT starts, rows, {'text' if self._glob else 'NULL'} FROM blocks WHERE rowid = ?", row[:1]
+                ).fetchone(),
+            )
             direct = {first + one for one in self._rows(block, sections, self._glob)}
             indirect = steps.keys() & {first + one for one in self._rows(block, anywhere, None)} if steps else set()
-            yield from (Candidate(no, no in direct, steps.get(no, []))
-                        for no in sorted(direct | indirect, reverse=True) if low <= no < high)
+            yield from (
+                Candidate(no, no in direct, steps.get(no, []))
+                for no in sorted(direct | indirect, reverse=True)
+                if low <= no < high
+            )
 
     def _of_users(self, db: sqlite3.Connection, packed: bytes, first: int) -> list[int]:
         """Returns the sections of the wanted users in the block that begins at the key `first`."""
-        hashes = memoryview(packed).cast("I")[_USER_OFFSET // 4::2]
+        hashes = memoryview(packed).cast("I")[_USER_OFFSET // 4 :: 2]
         if len(self._users) == 1:
             wanted, own, at = struct.pack("=I", *self._users), [], -1
             while (at := packed.find(wanted, at + 1)) >= 0:
                 own += [at // _KEY.size] * (at % _KEY.size == _USER_OFFSET)
         else:
-            own = [section for low, high in self._sections(packed, None, None)
-                   for section in compress(count(low), map(self._users.__contains__, hashes[low:high]))]
+            own = [
+                section
+                for low, high in self._sections(packed, None, None)
+                for section in compress(count(low), map(self._users.__contains__, hashes[low:high]))
+            ]
         if self._scope is None or not own:
             return own
-        indexes = db.execute("SELECT coalesce((SELECT idx FROM transfers WHERE no >= ? ORDER BY no LIMIT 1), 0), "
-                             "coalesce((SELECT idx FROM transfers WHERE no < ? ORDER BY no DESC LIMIT 1), 0)",
-                             (first, first + BLOCK_RECORDS)).fetchone()
-        return [section for section in own
-                if any(self._scope.has(name, *indexes) for name in self._users[hashes[section]])]
+        indexes = db.execute(
+            "SELECT coalesce((SELECT idx FROM transfers WHERE no >= ? ORDER BY no LIMIT 1), 0), "
+            "coalesce((SELECT idx FROM transfers WHERE no < ? ORDER BY no DESC LIMIT 1), 0)",
+            (first, first + BLOCK_RECORDS),
+        ).fetchone()
+        return [
+            section for section in own if any(self._scope.has(name, *indexes) for name in self._users[hashes[section]])
+        ]
 
     def _sections(self, packed: bytes, own: list[int] | None, in_folder: int | None) -> list[tuple[int, int]]:
         """Returns the ranges of the matching sections among `own`, or among all."""
@@ -152,7 +167,7 @@ class BlockSearch:
         for first, end in sections:
             start, line = starts[2 * first], starts[2 * first + 1]
             if glob is None:
-                found.update(rows[line:starts[2 * end + 1]])
+                found.update(rows[line : starts[2 * end + 1]])
             else:
                 found.update(rows[line + one] for one in glob.line_numbers(block.text, start, starts[2 * end]))
         return found
@@ -178,12 +193,22 @@ def _section_key(kind: str, result: str, is_undelivered: bool, folder: str | Non
 def _entries(db: sqlite3.Connection, number: int) -> list[tuple[int, int, str, str | None, str | None]]:
     """Returns (section key, row, path, alias, label) for the transfers of a block, sorted."""
     first = number * BLOCK_RECORDS
-    return sorted([
-        (_section_key(kind, result, delivery == FAILED, label and folder_of(label), user), no - first, path, alias,
-         label)
-        for no, kind, result, delivery, user, path, alias, label in db.execute(
-            "SELECT no, kind, result, delivery, user, path, alias, label FROM transfers "
-            "WHERE no >= ? AND no < ? AND merged IS NULL", (first, first + BLOCK_RECORDS))])
+    return sorted(
+        [
+            (
+                _section_key(kind, result, delivery == FAILED, label and folder_of(label), user),
+                no - first,
+                path,
+                alias,
+                label,
+            )
+            for no, kind, result, delivery, user, path, alias, label in db.execute(
+                "SELECT no, kind, result, delivery, user, path, alias, label FROM transfers "
+                "WHERE no >= ? AND no < ? AND merged IS NULL",
+                (first, first + BLOCK_RECORDS),
+            )
+        ]
+    )
 
 
 def _build(entries: list[tuple[int, int, str, str | None, str | None]], field: int) -> Block:
@@ -195,7 +220,7 @@ def _build(entries: list[tuple[int, int, str, str | None, str | None]], field: i
             starts.extend((position, len(rows)))
         for text in (path, alias, label) if field == PATHS else (path, alias):
             if text is not None:
-                line = (text if field == PATHS else text[text.rfind("/") + 1:]).lower().replace("\n", " ")
+                line = (text if field == PATHS else text[text.rfind("/") + 1 :]).lower().replace("\n", " ")
                 lines.append(line)
                 rows.append(row)
                 position += len(line) + 1

@@ -111,8 +111,9 @@ class Builder:
         return position, position.records == total
 
     def _size_bytes(self) -> int:
-        return int(self._db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
-                   .fetchone()[0])
+        return int(
+            self._db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()[0]
+        )
 
     def _check_space(self, began_bytes: int) -> None:
         """Keeps the index, which can wait, from taking the space that logins and deletions need."""
@@ -148,12 +149,30 @@ class Builder:
             try:
                 rows = _packed(audit, pack, position)
             except PackUnreadable:
-                self._db.execute("INSERT OR REPLACE INTO gaps VALUES (?,?,?,?)", (
-                    pack.start, pack.first, pack.last, pack.start + pack.records - position.records))
+                self._db.execute(
+                    "INSERT OR REPLACE INTO gaps VALUES (?,?,?,?)",
+                    (pack.start, pack.first, pack.last, pack.start + pack.records - position.records),
+                )
                 return [], Position(pack.start + pack.records, pack.last, pack.head), total
-        records = [Record(row[0], row[1], row[2], row[3] or "", row[4] or "", row[5], row[6], row[7], row[8], row[9],
-                          row[10], row[11], no, chained)
-                   for no, (row, chained) in enumerate(rows, position.records + 1)]
+        records = [
+            Record(
+                row[0],
+                row[1],
+                row[2],
+                row[3] or "",
+                row[4] or "",
+                row[5],
+                row[6],
+                row[7],
+                row[8],
+                row[9],
+                row[10],
+                row[11],
+                no,
+                chained,
+            )
+            for no, (row, chained) in enumerate(rows, position.records + 1)
+        ]
         if records:
             position = Position(records[-1].no, records[-1].idx, records[-1].hash)
         if position.records > total or (not records and position.records != total):
@@ -166,12 +185,16 @@ def warnings_of(db: sqlite3.Connection) -> list[str]:
     warnings = []
     records, first, last = db.execute("SELECT sum(records), min(first), max(last) FROM gaps").fetchone()
     if records:
-        warnings.append(f"transfers may be missing, because {counted(records, 'audit record')} between index {first} "
-                        f"and {last} cannot be read; see raftmft file list --damaged")
+        warnings.append(
+            f"transfers may be missing, because {counted(records, 'audit record')} between index {first} "
+            f"and {last} cannot be read; see raftmft file list --damaged"
+        )
     entries, first = db.execute("SELECT count(*), min(idx) FROM skipped").fetchone()
     if entries:
-        warnings.append(f"transfers may be missing, because audit records of {counted(entries, 'entry', 'entries')} "
-                        f"cannot be interpreted; see raftmft audit query --after {first - 1}")
+        warnings.append(
+            f"transfers may be missing, because audit records of {counted(entries, 'entry', 'entries')} "
+            f"cannot be interpreted; see raftmft audit query --after {first - 1}"
+        )
     return warnings
 
 

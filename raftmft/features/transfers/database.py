@@ -153,8 +153,9 @@ def open_writer(path: Path) -> sqlite3.Connection:
 
 def open_reader(path: Path) -> sqlite3.Connection:
     """Opens the index for reading, in one transaction. Raises sqlite3.Error."""
-    db = sqlite3.connect(f"file:{quote(os.fsencode(path))}?mode=ro", timeout=BUSY_LIMIT_S, uri=True,
-                         isolation_level=None)
+    db = sqlite3.connect(
+        f"file:{quote(os.fsencode(path))}?mode=ro", timeout=BUSY_LIMIT_S, uri=True, isolation_level=None
+    )
     try:
         db.execute("BEGIN")
         _check(db)
@@ -219,6 +220,7 @@ def boot_id() -> str:
 
 def first_at(db: sqlite3.Connection, columns: str, *values: int) -> int:
     """Returns the lowest key from which on `columns` are at least `values`. They are "time" or "idx, ordinal"."""
+
     def values_from(no: int) -> tuple[int, ...]:
         return tuple(db.execute(f"SELECT {columns} FROM transfers WHERE no >= ? LIMIT 1", (no,)).fetchone())
 

@@ -31,18 +31,20 @@ def add(db: sqlite3.Connection, arrivals: Iterable[tuple[int, int, str]], block_
         for field in (NAMES, PATHS):
             added[_ids(owner // block_records, field)] += [((owner, no), line) for line in lines_of(location, field)]
     for ids, new in added.items():
-        part, *last = db.execute("SELECT * FROM derived WHERE id BETWEEN ? AND ? ORDER BY id DESC LIMIT 1",
-                                 ids).fetchone() or (ids[0], b"", "\n")
+        part, *last = db.execute(
+            "SELECT * FROM derived WHERE id BETWEEN ? AND ? ORDER BY id DESC LIMIT 1", ids
+        ).fetchone() or (ids[0], b"", "\n")
         lines = [*_decode(*last), *new]
         for first in range(0, len(lines), PART_LINES):
-            _store(db, part + first // PART_LINES, lines[first:first + PART_LINES])
+            _store(db, part + first // PART_LINES, lines[first : first + PART_LINES])
 
 
 def find(db: sqlite3.Connection, block: int, pattern: NamePattern) -> dict[int, list[int]]:
     """Returns the numbers of the matching steps for each transfer of a block that has any."""
     found = defaultdict(list)
-    for steps, text in db.execute("SELECT steps, text FROM derived WHERE id BETWEEN ? AND ?",
-                                  _ids(block, pattern.field)):
+    for steps, text in db.execute(
+        "SELECT steps, text FROM derived WHERE id BETWEEN ? AND ?", _ids(block, pattern.field)
+    ):
         for line in pattern.line_numbers(text, 0, len(text) - 1):
             owner, no = _STEP.unpack_from(steps, line * _STEP.size)
             found[owner].append(no)
@@ -61,8 +63,10 @@ def locations(db: sqlite3.Connection, owner: int, steps: Iterable[int]) -> Itera
 
 def prune(db: sqlite3.Connection, key: int, block_records: int, cursor: int) -> int | None:
     """Deletes the names of the transfers before a key from some parts. Returns the next cursor, or None at the end."""
-    parts = db.execute("SELECT * FROM derived WHERE id BETWEEN ? AND ? LIMIT ?",
-                       (cursor, _ids(key // block_records, PATHS)[1], PRUNED_PARTS)).fetchall()
+    parts = db.execute(
+        "SELECT * FROM derived WHERE id BETWEEN ? AND ? LIMIT ?",
+        (cursor, _ids(key // block_records, PATHS)[1], PRUNED_PARTS),
+    ).fetchall()
     for part, steps, text in parts:
         _store(db, part, [(step, line) for step, line in _decode(steps, text) if step[0] >= key])
     return parts[-1][0] + 1 if len(parts) == PRUNED_PARTS else None
@@ -80,5 +84,7 @@ def _decode(steps: bytes, text: str) -> Iterator[_Line]:
 def _store(db: sqlite3.Connection, part: int, lines: list[_Line]) -> None:
     db.execute("DELETE FROM derived WHERE id = ?", (part,))
     if lines:
-        db.execute("INSERT INTO derived VALUES (?,?,?)", (part, b"".join(_STEP.pack(*step) for step, _ in lines),
-                                                          "\n".join(["", *(line for _, line in lines), ""])))
+        db.execute(
+            "INSERT INTO derived VALUES (?,?,?)",
+            (part, b"".join(_STEP.pack(*step) for step, _ in lines), "\n".join(["", *(line for _, line in lines), ""])),
+        )

@@ -19,15 +19,25 @@ class EventTransfersApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("GET", f"{V1}/events/{{id}}/transfer",
-                          "Show the id of the transfer that caused an event; null if there is none, or before the "
-                          "event's first attempt", self._show, {"transfer": (str, None)},
-                          where=(Field("id", "whole", "the event's id", low=1, high=1 << 53),))]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/events/{{id}}/transfer",
+                "Show the id of the transfer that caused an event; null if there is none, or before the "
+                "event's first attempt",
+                self._show,
+                {"transfer": (str, None)},
+                where=(Field("id", "whole", "the event's id", low=1, high=1 << 53),),
+            )
+        ]
 
     async def _show(self, call: Call) -> Any:
         def find(db: sqlite3.Connection) -> str | None:
-            row = db.execute("SELECT idx, ordinal FROM transfers WHERE no = (SELECT coalesce(nullif(transfer, 0), "
-                             "owner) FROM events WHERE id = ?)", (call.path["id"],)).fetchone()
+            row = db.execute(
+                "SELECT idx, ordinal FROM transfers WHERE no = (SELECT coalesce(nullif(transfer, 0), "
+                "owner) FROM events WHERE id = ?)",
+                (call.path["id"],),
+            ).fetchone()
             return id_text(*row) if row else None
 
         return {"transfer": await self._transfers.read(find)}

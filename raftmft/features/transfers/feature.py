@@ -19,9 +19,15 @@ class TransfersFeature(Feature):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self.index = Transfers(node.data_dir.transfer_index, node.state, node.epoch.barrier,
-                               AuditReader(self._machine.path, node.fetcher.read), lambda: node.space.disk,
-                               lambda: node.mode() == WITNESS, node.had_crashed)
+        self.index = Transfers(
+            node.data_dir.transfer_index,
+            node.state,
+            node.epoch.barrier,
+            AuditReader(self._machine.path, node.fetcher.read),
+            lambda: node.space.disk,
+            lambda: node.mode() == WITNESS,
+            node.had_crashed,
+        )
         self._audit = node.features.get(AuditFeature)
         self._audit.pack_filter = self.index.pack_filter
 
@@ -30,7 +36,11 @@ class TransfersFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        reports = ReportsApi(node.state, self.index, self._audit.reader, self._audit.evidence.signing_key,
-                             node.contents.read)
-        return [*EventTransfersApi(self.index).operations(), *TransfersApi(node.state, self.index).operations(),
-                *reports.operations()]
+        reports = ReportsApi(
+            node.state, self.index, self._audit.reader, self._audit.evidence.signing_key, node.contents.read
+        )
+        return [
+            *EventTransfersApi(self.index).operations(),
+            *TransfersApi(node.state, self.index).operations(),
+            *reports.operations(),
+        ]

@@ -93,6 +93,6 @@ def _expression(token: str) -> str:
     if token == "?":
         return _ANY
     is_negated = token.startswith("[!")
-    ranges = re.findall(r"(.)(?:-(.))?", token[1 + is_negated:-1], re.DOTALL)
+    ranges = re.findall(r"(.)(?:-(.))?", token[1 + is_negated : -1], re.DOTALL)
     members = "".join(f"{re.escape(low)}-{re.escape(high or low)}" for low, high in ranges if low <= (high or low))
     return f"[^\n{members}]" if is_negated else f"(?!\n)[{members}]" if members else "(?!)"

@@ -51,13 +51,18 @@ class Lineage:
     def __init__(self, db: sqlite3.Connection, no: int) -> None:
         self._db, self.no, self.upload = db, no, transfer_at(db, no)
         upload = self.upload
-        content = Content(upload.size or 0, upload.digest or "", [upload.record_index],
-                          {follow_tree(db, upload.location, upload.raft_index)[0]})
+        content = Content(
+            upload.size or 0,
+            upload.digest or "",
+            [upload.record_index],
+            {follow_tree(db, upload.location, upload.raft_index)[0]},
+        )
         # The user may have been renamed while the upload awaited inspection.
-        location, home = (follow_tree(db, one, upload.raft_index, upload.record_index)[0]
-                          for one in (upload.location, f"/{upload.user}"))
-        self.first = Stay(content, location, "", home[1:], (), upload.record_index, upload.time_ms,
-                          upload.record_index)
+        location, home = (
+            follow_tree(db, one, upload.raft_index, upload.record_index)[0]
+            for one in (upload.location, f"/{upload.user}")
+        )
+        self.first = Stay(content, location, "", home[1:], (), upload.record_index, upload.time_ms, upload.record_index)
         (origin,) = db.execute("SELECT origin FROM transfers WHERE no = ?", (no,)).fetchone()
         self._stays = {at: self.first._replace(location=at) for at in (origin or location, location)}
         self.contents = {(content.size, content.digest): content}
@@ -101,9 +106,11 @@ class Lineage:
     def _replay(self) -> None:
         rounds: dict[str, int] = {}
         for what, index, time, user, location, source, detail, event, size, digest in self._db.execute(
-                "SELECT what, idx, time, user, location, source, detail, event, size, digest FROM steps "
-                "WHERE owner = ? ORDER BY no", (self.no,)):
-            rule = user[len("rule:"):] if user.startswith("rule:") else ""
+            "SELECT what, idx, time, user, location, source, detail, event, size, digest FROM steps "
+            "WHERE owner = ? ORDER BY no",
+            (self.no,),
+        ):
+            rule = user[len("rule:") :] if user.startswith("rule:") else ""
             if what in ("resent", "forced"):
                 self.resends.append((time, user))
                 self.forced |= {detail: index} if what == "forced" else {}
@@ -121,8 +128,9 @@ class Lineage:
                 if not rule and sender != user:  # a stay has the name that its user had at its arrival
                     sender = follow_tree(self._db, f"/{sender}", before.arrival, index)[0][1:]
                 chain = (*before.chain, rule) if rule else ()
-                self._stays[location] = Stay(content, location, source or "", sender, chain, index, time,
-                                             before.arrival if rule else index)
+                self._stays[location] = Stay(
+                    content, location, source or "", sender, chain, index, time, before.arrival if rule else index
+                )
             elif what in ("kept", "copied by client"):
                 if (stay := self.stay_at(location) or self.first).content.digest:
                     stay.content.locations.add(follow_tree(self._db, location, index)[0])

@@ -20,8 +20,9 @@ async def started(index: Path, state_path: str) -> AsyncIterator[children.Child]
         yield child
 
 
-async def catch_up(child: children.Child, fetch: Fetch, on_progress: Callable[[int], None],
-                   check_space: Callable[[], None]) -> None:
+async def catch_up(
+    child: children.Child, fetch: Fetch, on_progress: Callable[[int], None], check_space: Callable[[], None]
+) -> None:
     """Has the process index the log to its end. Raises one of `database.FAILURES`."""
     await child.send("catch up")
     while True:

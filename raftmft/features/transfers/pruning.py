@@ -29,8 +29,12 @@ _TABLES = (
     _Table("pending", "no", "no < :key", True),
     _Table("partials", "user, path", "no < :key"),
     _Table("places", "directory, name, idx", "idx <= :index"),
-    _Table("directories", "parent, name", "NOT EXISTS (SELECT 1 FROM places WHERE directory = directories.id) AND NOT "
-                                          "EXISTS (SELECT 1 FROM directories d WHERE d.parent = directories.id)"),
+    _Table(
+        "directories",
+        "parent, name",
+        "NOT EXISTS (SELECT 1 FROM places WHERE directory = directories.id) AND NOT "
+        "EXISTS (SELECT 1 FROM directories d WHERE d.parent = directories.id)",
+    ),
     _Table("moves", "source, idx", "idx <= :index"),
     _Table("additions", "user", "idx <= :index"),
     _Table("archived", "session, path", "idx <= :index"),
@@ -62,28 +66,43 @@ def step(db: sqlite3.Connection) -> bool:
         if number == len(_TABLES):
             following = derived.prune(db, key, blocks.BLOCK_RECORDS, json.loads(cursor) or 0)
         else:
-            following = _prune_slice(db, _TABLES[number], json.loads(cursor), {
-                "key": key, "index": index, "block": records // blocks.BLOCK_RECORDS,
-                "segment": terms.first_whole_segment(records)})
+            following = _prune_slice(
+                db,
+                _TABLES[number],
+                json.loads(cursor),
+                {
+                    "key": key,
+                    "index": index,
+                    "block": records // blocks.BLOCK_RECORDS,
+                    "segment": terms.first_whole_segment(records),
+                },
+            )
         if following is None:
             number = number + 1 if number < len(_TABLES) else None
-        db.execute("UPDATE pruning SET count = ?, idx = ?, key = ?, number = ?, cursor = ?",
-                   (records, index, key, number, json.dumps(following)))
+        db.execute(
+            "UPDATE pruning SET count = ?, idx = ?, key = ?, number = ?, cursor = ?",
+            (records, index, key, number, json.dumps(following)),
+        )
         db.execute("UPDATE position SET boot = ?", (boot_id(),))
     return True
 
 
-def _prune_slice(db: sqlite3.Connection, table: _Table, cursor: list[Any] | None,
-                 values: dict[str, Any]) -> list[Any] | None:
+def _prune_slice(
+    db: sqlite3.Connection, table: _Table, cursor: list[Any] | None, values: dict[str, Any]
+) -> list[Any] | None:
     """Prunes the slice that begins at the key `cursor`. Returns the first key of the next slice, if one is needed."""
+
     def bound(comparison: str, name: str, key: list[Any] | None) -> str:
         named = {f"{name}{number}": value for number, value in enumerate(key or ())}
         values.update(named)
         return f"({table.key}) {comparison} (:{', :'.join(named)})" if named else "1"
 
     low = bound(">=", "low", cursor)
-    following = db.execute(f"SELECT {table.key} FROM {table.name} WHERE {low} ORDER BY {table.key} LIMIT 1 "
-                           f"OFFSET {_LARGE_ROWS.get(table.name, SLICE_ROWS)}", values).fetchone()
+    following = db.execute(
+        f"SELECT {table.key} FROM {table.name} WHERE {low} ORDER BY {table.key} LIMIT 1 "
+        f"OFFSET {_LARGE_ROWS.get(table.name, SLICE_ROWS)}",
+        values,
+    ).fetchone()
     high = bound("<", "high", following)
     # The plus keeps SQLite from choosing an index for the condition instead of the slice.
     deleted = db.execute(f"DELETE FROM {table.name} WHERE {low} AND {high} AND +({table.condition})", values).rowcount

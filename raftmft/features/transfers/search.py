@@ -44,17 +44,21 @@ def matching(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None =
             yield replace(transfer, matched=matched)
 
 
-def _candidates(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None, low: int,
-                high: int) -> Iterator[Candidate]:
+def _candidates(
+    db: sqlite3.Connection, query: TransferQuery, scope: Scope | None, low: int, high: int
+) -> Iterator[Candidate]:
     """With a filter for visitors, searches only the blocks that have their transfers."""
     search = BlockSearch(query, scope)
     if query.visitor is None:
         yield from search.candidates(db, low, high)
         return
     wanted = query.visitor.strip().casefold()
-    visits = db.execute("SELECT no, printf('%s %s', email, name) FROM transfers INDEXED BY visits CROSS JOIN sessions "
-                        "ON id = session WHERE is_visit AND no >= ? AND no < ? AND session > (SELECT idx FROM start) "
-                        "ORDER BY no DESC", (low, high))
+    visits = db.execute(
+        "SELECT no, printf('%s %s', email, name) FROM transfers INDEXED BY visits CROSS JOIN sessions "
+        "ON id = session WHERE is_visit AND no >= ? AND no < ? AND session > (SELECT idx FROM start) "
+        "ORDER BY no DESC",
+        (low, high),
+    )
     for _, block in groupby((no for no, who in visits if wanted in who.casefold()), lambda no: no // BLOCK_RECORDS):
         keys = set(block)
         yield from (one for one in search.candidates(db, min(keys), max(keys) + 1) if one.no in keys)
@@ -63,15 +67,16 @@ def _candidates(db: sqlite3.Connection, query: TransferQuery, scope: Scope | Non
 def page(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None = None) -> Page:
     """Returns the newest transfers that match a query."""
     found = list(islice(matching(db, query, scope), query.limit + 1))
-    return Page(found[:query.limit], found[query.limit - 1].id if len(found) > query.limit else None)
+    return Page(found[: query.limit], found[query.limit - 1].id if len(found) > query.limit else None)
 
 
 def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
     """Returns the key of the transfer with an id, or of the transfer that it has become a part of, or None."""
     if (wanted := parse_id(transfer_id)) is None:
         return None
-    row = db.execute("SELECT idx, ordinal, no FROM transfers WHERE no >= ? LIMIT 1",
-                     (first_at(db, "idx, ordinal", *wanted),)).fetchone()
+    row = db.execute(
+        "SELECT idx, ordinal, no FROM transfers WHERE no >= ? LIMIT 1", (first_at(db, "idx, ordinal", *wanted),)
+    ).fetchone()
     if row is None or row[:2] != wanted:
         return None
     no: int = row[2]
@@ -85,19 +90,62 @@ def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
 
 def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
     """Returns the transfer with a key, which must exist."""
-    (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
-     client, member, session, last_index, protocol, link, email, name, has_login) = db.execute(
-         _SELECT, (no,)).fetchone()
+    (
+        index,
+        ordinal,
+        kind,
+        time,
+        user,
+        path,
+        label,
+        size,
+        digest,
+        result,
+        reason,
+        detail,
+        times,
+        delivery,
+        address,
+        client,
+        member,
+        session,
+        last_index,
+        protocol,
+        link,
+        email,
+        name,
+        has_login,
+    ) = db.execute(_SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
     session = session if session and session > 0 else None
     if session and not has_login:
         client = link = email = name = None
     return Transfer(
-        id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
-        size, hex_of(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
-        member or "", session, last_index or index, protocol=(protocol or SFTP) if has_login else "", link=link,
-        visitor_email=email, visitor_name=name)
+        id_text(index, ordinal),
+        kind,
+        time,
+        user,
+        path.rpartition("/")[2],
+        path,
+        label or (path and f"/{user}{path}"),
+        size,
+        hex_of(digest),
+        result,
+        reason or "",
+        detail or "",
+        times or 1,
+        delivery,
+        address or "",
+        client or "",
+        member or "",
+        session,
+        last_index or index,
+        protocol=(protocol or SFTP) if has_login else "",
+        link=link,
+        visitor_email=email,
+        visitor_name=name,
+    )
 
 
 def hex_of(digest: Any) -> str | None:

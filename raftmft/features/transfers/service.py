@@ -72,8 +72,15 @@ class Indexing(RaftmftError):
 
     def __init__(self, completeness: Completeness) -> None:
         done, total, _ = completeness.indexing or Progress(0, 0)
-        super().__init__("; ".join((f"the transfer index of this node has {done:,} of {total:,} audit records so far",
-                                    *completeness.warnings, "try again later, or ask another node")))
+        super().__init__(
+            "; ".join(
+                (
+                    f"the transfer index of this node has {done:,} of {total:,} audit records so far",
+                    *completeness.warnings,
+                    "try again later, or ask another node",
+                )
+            )
+        )
 
 
 class Transfers:
@@ -82,9 +89,19 @@ class Transfers:
     All queries raise RaftmftError if there is no quorum or the index cannot be read.
     """
 
-    def __init__(self, path: Path, state: ReplicatedState, barrier: Callable[[], Awaitable[None]], audit: AuditReader,
-                 disk: Callable[[], Disk] = lambda: Disk.FINE, is_witness: Callable[[], bool] = lambda: False,
-                 had_crashed: bool = False, *, wait_s: float = WAIT_S, read_wait_s: float = READ_WAIT_S) -> None:
+    def __init__(
+        self,
+        path: Path,
+        state: ReplicatedState,
+        barrier: Callable[[], Awaitable[None]],
+        audit: AuditReader,
+        disk: Callable[[], Disk] = lambda: Disk.FINE,
+        is_witness: Callable[[], bool] = lambda: False,
+        had_crashed: bool = False,
+        *,
+        wait_s: float = WAIT_S,
+        read_wait_s: float = READ_WAIT_S,
+    ) -> None:
         self._path, self._machine, self._barrier, self._audit = path, state.machine, barrier, audit
         self.wait_s, self.read_wait_s = wait_s, read_wait_s
         self._disk, self._is_witness, self._had_crashed = disk, is_witness, had_crashed
@@ -109,12 +126,16 @@ class Transfers:
     # --- queries -------------------------------------------------------------------------------------------------
     async def page(self, query: TransferQuery, actor: str = "") -> Page:
         """Returns the newest transfers that match a query. If `actor` is a manager, only those of their users."""
+
         def find(db: sqlite3.Connection) -> Page:
             with open_accounts(db, self._machine.path, actor) as accounts:
                 scope = accounts.scope(query.user, any_holder=query.any_holder)
                 found = search.page(db, query, scope)
-                return Page(list(map(accounts.shown, found.transfers)), found.next,
-                            hides_holders=bool(scope and query.user and accounts.hides_holders(query.user)))
+                return Page(
+                    list(map(accounts.shown, found.transfers)),
+                    found.next,
+                    hides_holders=bool(scope and query.user and accounts.hides_holders(query.user)),
+                )
 
         page, completeness = await self._query(find, self.wait_s)
         if self._must_wait(actor, completeness):
@@ -123,6 +144,7 @@ class Transfers:
 
     async def get(self, transfer_id: str) -> Transfer | None:
         """Returns a transfer with the hash of its audit record, or None if there is none. Raises Indexing."""
+
         def find(db: sqlite3.Connection) -> tuple[Transfer, bytes] | None:
             if (no := search.key_of(db, transfer_id)) is None:
                 return None
@@ -133,12 +155,18 @@ class Transfers:
             return None
         transfer, prefix = found
         wanted = AuditQuery(after=transfer.record_index - 1, before=transfer.record_index + 1)
-        return replace(transfer, record_hash=await self._audit.read(lambda audit: next(
-            (record["hash"] for record in audit.records(wanted) if record["hash"].startswith(prefix.hex())), "")))
+        return replace(
+            transfer,
+            record_hash=await self._audit.read(
+                lambda audit: next(
+                    (record["hash"] for record in audit.records(wanted) if record["hash"].startswith(prefix.hex())), ""
+                )
+            ),
+        )
 
     async def timeline(self, transfer_id: str, name: str = "", actor: str = "") -> Timeline | None:
-        """Returns the timeline of a transfer, or None if there is none. Raises Indexing if it may not be indexed yet.
-        """
+        """Returns the timeline of a transfer, or None if there is none. Raises Indexing if it may not be indexed yet."""
+
         def find(db: sqlite3.Connection) -> Timeline | None:
             if (no := search.key_of(db, transfer_id)) is None:
                 return None
@@ -211,8 +239,10 @@ class Transfers:
                 if is_last:
                     log_sql_error(error, "the transfer index")
                     problem = self._problem or database.problem_of(error)
-                    raise RaftmftError(f"the transfer index of this node cannot be read: {problem}; "
-                                       "see the node's log, or ask another node") from None
+                    raise RaftmftError(
+                        f"the transfer index of this node cannot be read: {problem}; "
+                        "see the node's log, or ask another node"
+                    ) from None
         if warnings and trio.current_time() - self._gaps_tried_s >= GAPS_AGAIN_S:
             self._gaps_due, self._gaps_tried_s = True, trio.current_time()
             self._due.set()
@@ -222,8 +252,11 @@ class Transfers:
         if problem := self._problem or self._next_problem:
             warnings.append(f"the transfer index cannot be updated: {problem}")
         done = max(position.records - max(start.records, removed), self._next_done)
-        return result, Completeness(Progress(done, max(done, total - removed), problem), tuple(warnings),
-                                    start.time_ms + 1 if is_current else None)
+        return result, Completeness(
+            Progress(done, max(done, total - removed), problem),
+            tuple(warnings),
+            start.time_ms + 1 if is_current else None,
+        )
 
     # --- indexing in a thread ----------------------------------------------------------------------------------------
     async def _catch_up(self, total: int, wait_s: float) -> None:
@@ -379,8 +412,9 @@ class Transfers:
                 with trio.CancelScope() as self._child_work:
                     async with self._writing:
                         self._report(self._done, "")
-                        await process.catch_up(child, self._audit.chunk, lambda done: self._report(done, ""),
-                                               self._check_space)
+                        await process.catch_up(
+                            child, self._audit.chunk, lambda done: self._report(done, ""), self._check_space
+                        )
                 if self._child_work.cancelled_caught:
                     break
                 self._due = trio.Event()
@@ -390,10 +424,11 @@ class Transfers:
 
     async def _try_gaps(self) -> None:
         """Rebuilds the index if a pack that it has skipped can be read now, since later rows depend on its records."""
+
         def is_any_readable(audit: AuditLog) -> bool:
             with self._reader() as db:
                 starts = db.execute("SELECT start FROM gaps ORDER BY random() LIMIT ?", (MAX_GAPS_TRIED,)).fetchall()
-            for start, in starts:
+            for (start,) in starts:
                 with suppress(PackUnreadable):
                     return any(map(audit.lines_of, audit.packs("start = ?", start)))
             return False
@@ -453,6 +488,7 @@ class Transfers:
 
     async def _next_pass(self) -> None:
         """Builds an index that begins earlier, or continues to, and replaces the current one with it."""
+
         def prepare(newest: int) -> Start:
             with closing(database.open_writer(self._next_path)) as db:
                 return self._builder(db).set_start(newest)

@@ -27,8 +27,22 @@ _COLUMNS = "no, what, idx, time, user, session, location, source, detail, event,
 _CHANGES = ", ".join(f"'{what}'" for what, kind in STEP_KINDS.items() if kind.effect)
 _RANKS = {"rejected": 0, "kept": 2}
 """The order of one record's steps: the result of an inspection, the change, and then what retention has kept."""
-_FOR_MANAGERS = ("published", "resumed", "resumes", "partial kept", "partial discarded", "partial expired", "renamed",
-                 "renamed pending", "moved", "linked", "copied by client", "replaced", "deleted", "restored")
+_FOR_MANAGERS = (
+    "published",
+    "resumed",
+    "resumes",
+    "partial kept",
+    "partial discarded",
+    "partial expired",
+    "renamed",
+    "renamed pending",
+    "moved",
+    "linked",
+    "copied by client",
+    "replaced",
+    "deleted",
+    "restored",
+)
 """The steps that say no more than their user knows."""
 
 
@@ -65,27 +79,48 @@ def timeline_of(db: sqlite3.Connection, no: int, name: str = "") -> Timeline:
     stored = {*trail.moves}
     downloads = {no} - {owner}
     for order in ("ASC", "DESC"):
-        stored.update(map(_Stored._make, db.execute(
-            f"SELECT {_COLUMNS} FROM steps WHERE owner = ? AND is_shown(location) ORDER BY no {order} LIMIT ?",
-            (owner, MAX_STEPS))))
-        downloads.update(one for one, in db.execute(
-            "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND "
-            f"is_shown(coalesce(label, '/' || user || path)) ORDER BY idx {order} LIMIT ?", (owner, MAX_STEPS)))
+        stored.update(
+            map(
+                _Stored._make,
+                db.execute(
+                    f"SELECT {_COLUMNS} FROM steps WHERE owner = ? AND is_shown(location) ORDER BY no {order} LIMIT ?",
+                    (owner, MAX_STEPS),
+                ),
+            )
+        )
+        downloads.update(
+            one
+            for (one,) in db.execute(
+                "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND "
+                f"is_shown(coalesce(label, '/' || user || path)) ORDER BY idx {order} LIMIT ?",
+                (owner, MAX_STEPS),
+            )
+        )
     # A download also reveals its link if the file arrived later, or was selected below feature level 14.
     links = sorted(trail.links | {link for one in downloads if (link := transfer_at(db, one).link)})
     for link in links[:MAX_LINKS]:
-        stored.update(_Stored(*row) for row in db.execute(
-            "SELECT no, what, idx, time, user, session, location, NULL, detail FROM link_steps WHERE link = ? AND "
-            "no > ? ORDER BY no LIMIT ?", (link, owner, MAX_STEPS)))
-    entries = sorted([*stored, *(_download(db, one) for one in downloads)],
-                     key=lambda one: (one.no, _RANKS.get(one.what, 1), one.location, one.what, one.other))
+        stored.update(
+            _Stored(*row)
+            for row in db.execute(
+                "SELECT no, what, idx, time, user, session, location, NULL, detail FROM link_steps WHERE link = ? AND "
+                "no > ? ORDER BY no LIMIT ?",
+                (link, owner, MAX_STEPS),
+            )
+        )
+    entries = sorted(
+        [*stored, *(_download(db, one) for one in downloads)],
+        key=lambda one: (one.no, _RANKS.get(one.what, 1), one.location, one.what, one.other),
+    )
     more = trail.is_cut or len(links) > MAX_LINKS or len(entries) >= MAX_STEPS
     if len(entries) >= MAX_STEPS:
         half = MAX_STEPS // 2 - 1
         entries = [*entries[:half], *(one for one in entries[half:-half] if one.other == no), *entries[-half:]]
     steps = [_step(db, one) for one in entries]
-    begins = (_step(db, _download(db, owner)) if first.kind == DOWNLOAD
-              else _upload_step(first, origin, was_stored or was_held))
+    begins = (
+        _step(db, _download(db, owner))
+        if first.kind == DOWNLOAD
+        else _upload_step(first, origin, was_stored or was_held)
+    )
     return Timeline(transfer_at(db, no), [begins, *steps], sorted(trail.locations), more)
 
 
@@ -100,12 +135,23 @@ def limited_timeline_of(db: sqlite3.Connection, no: int, accounts: Accounts) -> 
         return None
     owner, _, origin = db.execute(select, (row[1], first_key(db))).fetchone() or row
     first = accounts.shown(transfer_at(db, owner))
-    entries = list(map(_Stored._make, db.execute(
-        f"SELECT {_COLUMNS} FROM steps WHERE owner = ? AND what IN {_FOR_MANAGERS} AND is_seen(user, idx) "
-        "AND session > 0 ORDER BY no DESC LIMIT ?", (owner, MAX_STEPS // 2))))
-    downloads = {one for one, in db.execute(
-        "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND is_seen(user, idx) ORDER BY idx DESC LIMIT ?",
-        (owner, MAX_STEPS // 2))}
+    entries = list(
+        map(
+            _Stored._make,
+            db.execute(
+                f"SELECT {_COLUMNS} FROM steps WHERE owner = ? AND what IN {_FOR_MANAGERS} AND is_seen(user, idx) "
+                "AND session > 0 ORDER BY no DESC LIMIT ?",
+                (owner, MAX_STEPS // 2),
+            ),
+        )
+    )
+    downloads = {
+        one
+        for (one,) in db.execute(
+            "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND is_seen(user, idx) ORDER BY idx DESC LIMIT ?",
+            (owner, MAX_STEPS // 2),
+        )
+    }
     more = MAX_STEPS // 2 in (len(entries), len(downloads))
     entries += [_download(db, one) for one in (downloads | {no}) - {owner}]
     steps = [_download_step(first) if first.kind == DOWNLOAD else _upload_step(first, origin, first.result != FAILED)]
@@ -126,7 +172,8 @@ def _selection(db: sqlite3.Connection, owner: int, pattern: NamePattern) -> Call
         return location in reached or pattern.matches(location)
 
     for index, location, source in db.execute(
-            f"SELECT idx, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) ORDER BY no", (owner,)):
+        f"SELECT idx, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) ORDER BY no", (owner,)
+    ):
         if is_shown(location) or (source and is_shown(source)):
             reached.add(location)
             for _ in range(MAX_MOVES_FOLLOWED):
@@ -151,8 +198,11 @@ class _Trail:
         self.is_cut = False
         if origin is not None:
             self._arrive(origin, index)
-        changes = db.execute(f"SELECT idx, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
-                             "AND is_shown(location) ORDER BY no LIMIT ?", (owner, MAX_CHANGES)).fetchall()
+        changes = db.execute(
+            f"SELECT idx, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
+            "AND is_shown(location) ORDER BY no LIMIT ?",
+            (owner, MAX_CHANGES),
+        ).fetchall()
         for changed_at, what, location, source in changes:
             self._move_until(changed_at)
             if STEP_KINDS[what].effect & LEAVES:
@@ -197,8 +247,9 @@ class _Trail:
 
 def _download(db: sqlite3.Connection, no: int) -> _Stored:
     """Places a download where it began. Its end is recorded with a delay, often after the client's next operation."""
-    began, time = db.execute("SELECT no - coalesce(took_records, 0), time - coalesce(took_ms, 0) FROM transfers "
-                             "WHERE no = ?", (no,)).fetchone()
+    began, time = db.execute(
+        "SELECT no - coalesce(took_records, 0), time - coalesce(took_ms, 0) FROM transfers WHERE no = ?", (no,)
+    ).fetchone()
     return _Stored(began, DOWNLOAD, 0, time, "", None, "", other=no)
 
 
@@ -206,14 +257,28 @@ def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
     if stored.what == DOWNLOAD and stored.other is not None:
         return _download_step(transfer_at(db, stored.other))._replace(time_ms=stored.time)
     kind = STEP_KINDS[stored.what]
-    rule = stored.user[len("rule:"):] if stored.user.startswith("rule:") else ""
-    address, client, *visitor = db.execute("SELECT address, client, link, email, name FROM sessions WHERE id = ?",
-                                           (stored.session,)).fetchone() or (None,) * 5
+    rule = stored.user[len("rule:") :] if stored.user.startswith("rule:") else ""
+    address, client, *visitor = (
+        db.execute("SELECT address, client, link, email, name FROM sessions WHERE id = ?", (stored.session,)).fetchone()
+        or (None,) * 5
+    )
     who = f"rule {rule}" if rule else actor_text(stored.user, *visitor) or "the cluster"
     text = kind.text.format(who=who, location=stored.location, source=stored.source, detail=stored.detail)
     other = db.execute("SELECT idx, ordinal FROM transfers WHERE no = ?", (stored.other,)).fetchone()
-    return Step(stored.time, stored.idx, kind.step, text, kind.state, "" if rule else stored.user, stored.location,
-                address or "", client or "", rule, stored.event, id_text(*other) if other else None)
+    return Step(
+        stored.time,
+        stored.idx,
+        kind.step,
+        text,
+        kind.state,
+        "" if rule else stored.user,
+        stored.location,
+        address or "",
+        client or "",
+        rule,
+        stored.event,
+        id_text(*other) if other else None,
+    )
 
 
 def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> Step:
@@ -224,8 +289,9 @@ def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> St
     step = "interrupted" if upload.reason == "connection lost" else "refused"
     what = "An upload" if upload.times == 1 else f"{upload.times} uploads"
     ending = "failed" if step == "refused" else "was interrupted" if upload.times == 1 else "were interrupted"
-    return _own_step(upload, step, f"{what}{location and f' to {location}'} {_by(upload)} {ending}{_why(upload)}",
-                     FAILED)
+    return _own_step(
+        upload, step, f"{what}{location and f' to {location}'} {_by(upload)} {ending}{_why(upload)}", FAILED
+    )
 
 
 def _download_step(download: Transfer) -> Step:
@@ -238,14 +304,29 @@ def _download_step(download: Transfer) -> Step:
 
 
 def _own_step(transfer: Transfer, step: str, text: str, state: str) -> Step:
-    return Step(transfer.time_ms, transfer.raft_index, step, text, state, transfer.user,
-                transfer.location, transfer.address, transfer.client, "", None, transfer.id)
+    return Step(
+        transfer.time_ms,
+        transfer.raft_index,
+        step,
+        text,
+        state,
+        transfer.user,
+        transfer.location,
+        transfer.address,
+        transfer.client,
+        "",
+        None,
+        transfer.id,
+    )
 
 
 def _by(transfer: Transfer) -> str:
     who = actor_text(transfer.user, transfer.link, transfer.visitor_email, transfer.visitor_name)
-    return (f"by {who or 'several users'}" + (transfer.address and f" from {transfer.address}")
-            + (transfer.client and f" with {transfer.client}"))
+    return (
+        f"by {who or 'several users'}"
+        + (transfer.address and f" from {transfer.address}")
+        + (transfer.client and f" with {transfer.client}")
+    )
 
 
 def _why(transfer: Transfer) -> str:

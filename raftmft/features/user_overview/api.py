@@ -46,8 +46,15 @@ MAX_CHECKED = 50
 """How many of a user's rules and jobs are checked for problems, beginning with the most specific."""
 _CAUSED_AT = "coalesce(nullif(json_extract(facts, '$.sequence'), 0), json_extract(facts, '$.index'), 0)"
 _ITEMS = ({"total": int, "items": [{"name": str, "state": str, "reason": str, "text": str}]}, None)
-OVERVIEW = {"name": str, "folders": [str], "problems": [ENTRY], "rules": _ITEMS, "jobs": _ITEMS, "expectations": _ITEMS,
-            "as2_partners": [str]}
+OVERVIEW = {
+    "name": str,
+    "folders": [str],
+    "problems": [ENTRY],
+    "rules": _ITEMS,
+    "jobs": _ITEMS,
+    "expectations": _ITEMS,
+    "as2_partners": [str],
+}
 Reasons = dict[str, str]
 Summary = tuple[str, str] | None
 """The state and the description of an item, or None if it has just been removed."""
@@ -71,9 +78,16 @@ class UserOverviewApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operation."""
-        return [Operation("GET", f"{V1}/users/{{name}}/overview",
-                          "Show a user's problems, folders, rules, pull jobs and expected files", self._show, OVERVIEW,
-                          managers=True)]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/users/{{name}}/overview",
+                "Show a user's problems, folders, rules, pull jobs and expected files",
+                self._show,
+                OVERVIEW,
+                managers=True,
+            )
+        ]
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -81,28 +95,52 @@ class UserOverviewApi:
         user = await read_view(machine.path, lambda view: stored_user(view, call.path["name"]))
         if not machine.managers.has(part, user):
             raise Rejected(Code.NO_USER, missing(USER, call.path["name"]))
-        found = await read_view(machine.path, lambda view: _find(
-            view, stored_user(view, user), is_manager=part is not None,
-            sees_rules=call.caller.role in (OPERATOR, ADMIN)))
+        found = await read_view(
+            machine.path,
+            lambda view: _find(
+                view,
+                stored_user(view, user),
+                is_manager=part is not None,
+                sees_rules=call.caller.role in (OPERATOR, ADMIN),
+            ),
+        )
         broken = await self._broken_rules(found.rules or {})
-        jobs = {name: summary async for name in Walk().over(islice(found.jobs or (), MAX_CHECKED), QUERY_COST)
-                if (summary := summary_of(machine, name, now_ms()))}
+        jobs = {
+            name: summary
+            async for name in Walk().over(islice(found.jobs or (), MAX_CHECKED), QUERY_COST)
+            if (summary := summary_of(machine, name, now_ms()))
+        }
         problems = [*found.problems, *job_attention.entries(jobs)]
         if broken:
             name, cause = next(iter(broken.items()))
-            problems.append(Entry("broken-rules", len(broken), f"The {named('rule', broken)} cannot run as configured: "
-                                  f"{clipped_error(cause)}", command_for("rule show", name), only(broken)))
-        return {"name": user, "folders": found.folders, "problems": [entry.document() for entry in problems],
-                "rules": await _items(found.rules, lambda name: self._rule(name, name in broken)),
-                "as2_partners": machine.as2.profiles.partners_of(user),
-                "jobs": await _items(found.jobs, self._job),
-                "expectations": await _items(found.expectations, self._expectation)}
+            problems.append(
+                Entry(
+                    "broken-rules",
+                    len(broken),
+                    f"The {named('rule', broken)} cannot run as configured: {clipped_error(cause)}",
+                    command_for("rule show", name),
+                    only(broken),
+                )
+            )
+        return {
+            "name": user,
+            "folders": found.folders,
+            "problems": [entry.document() for entry in problems],
+            "rules": await _items(found.rules, lambda name: self._rule(name, name in broken)),
+            "as2_partners": machine.as2.profiles.partners_of(user),
+            "jobs": await _items(found.jobs, self._job),
+            "expectations": await _items(found.expectations, self._expectation),
+        }
 
     async def _broken_rules(self, names: Reasons) -> dict[str, str]:
         checker, rules = RuleChecker(self._machine, self._settings), self._machine.rules.all
-        return {name: problems[0] async for name in Walk().over(islice(names, MAX_CHECKED), QUERY_COST)
-                if (rule := rules.read(name)) and rule.spec["enabled"]
-                and (problems := checker.diagnose(rule.spec).problems)}
+        return {
+            name: problems[0]
+            async for name in Walk().over(islice(names, MAX_CHECKED), QUERY_COST)
+            if (rule := rules.read(name))
+            and rule.spec["enabled"]
+            and (problems := checker.diagnose(rule.spec).problems)
+        }
 
     def _rule(self, name: str, is_broken: bool) -> Summary:
         if (rule := self._machine.rules.all.read(name)) is None:
@@ -128,9 +166,14 @@ class UserOverviewApi:
 async def _items(reasons: Reasons | None, summarize: Callable[[str], Summary]) -> dict[str, Any] | None:
     if reasons is None:
         return None
-    return {"total": len(reasons), "items": [
-        {"name": name, "state": summary[0], "reason": reasons[name], "text": summary[1]}
-        async for name in Walk().over(islice(reasons, MAX_ITEMS), QUERY_COST) if (summary := summarize(name))]}
+    return {
+        "total": len(reasons),
+        "items": [
+            {"name": name, "state": summary[0], "reason": reasons[name], "text": summary[1]}
+            async for name in Walk().over(islice(reasons, MAX_ITEMS), QUERY_COST)
+            if (summary := summarize(name))
+        ],
+    }
 
 
 def _find(view: StateView, user: str, *, is_manager: bool, sees_rules: bool) -> _Found:
@@ -140,8 +183,13 @@ def _find(view: StateView, user: str, *, is_manager: bool, sees_rules: bool) -> 
     expectations = expectations_of(view, user)
     problems += islice((entry for folder in folders for entry in _quota(view, FOLDER, folder)), MAX_ITEMS)
     problems += _undelivered(view, user, expectations)
-    return _Found(folders, problems, rules_of(view, user) if sees_rules else None,
-                  dict.fromkeys(jobs_of(view, user), BY_USER), expectations)
+    return _Found(
+        folders,
+        problems,
+        rules_of(view, user) if sees_rules else None,
+        dict.fromkeys(jobs_of(view, user), BY_USER),
+        expectations,
+    )
 
 
 def _quota(view: StateView, kind: str, name: str) -> Iterator[Entry]:
@@ -150,29 +198,60 @@ def _quota(view: StateView, kind: str, name: str) -> Iterator[Entry]:
     subject = "The home directory" if kind == USER else f"The folder {name}"
     for field, used in (("quota_bytes", size), ("max_files", files)):
         if (limit := limits[field]) and 100 * used >= NEARLY_FULL_PERCENT * limit:
-            amount = (f"{size_text(used)} of {size_text(limit)}" if field == "quota_bytes"
-                      else f"{used} of {counted(limit, 'file')}")
-            yield Entry(f"{kind}-quota", 1, f"{subject} is {'full' if used >= limit else 'nearly full'}: {amount}.",
-                        command_for(f"{kind} show", name), name)
+            amount = (
+                f"{size_text(used)} of {size_text(limit)}"
+                if field == "quota_bytes"
+                else f"{used} of {counted(limit, 'file')}"
+            )
+            yield Entry(
+                f"{kind}-quota",
+                1,
+                f"{subject} is {'full' if used >= limit else 'nearly full'}: {amount}.",
+                command_for(f"{kind} show", name),
+                name,
+            )
 
 
 def _undelivered(view: StateView, user: str, expectations: Reasons) -> Iterator[Entry]:
     # Events and pending files outlive their sender, whose name may have been reused.
-    removed_at = max((at for at, in view.rows("SELECT at FROM removed_senders WHERE name = ?", user,
-                                              level=RELEASE_0_5)), default=-1)
-    failing = view.rows(f"SELECT state, rule, count(*) FROM events WHERE {EVENT_USER} = ? AND {FAILING} "
-                        f"AND {_CAUSED_AT} > ? GROUP BY +state, rule", user, removed_at, level=AUTOMATION)
-    for state, kind, outcome in (("failed", "failed-events", "failed"),
-                                 ("waiting", "retrying-events", "will be retried after an error")):
+    removed_at = max(
+        (at for (at,) in view.rows("SELECT at FROM removed_senders WHERE name = ?", user, level=RELEASE_0_5)),
+        default=-1,
+    )
+    failing = view.rows(
+        f"SELECT state, rule, count(*) FROM events WHERE {EVENT_USER} = ? AND {FAILING} "
+        f"AND {_CAUSED_AT} > ? GROUP BY +state, rule",
+        user,
+        removed_at,
+        level=AUTOMATION,
+    )
+    for state, kind, outcome in (
+        ("failed", "failed-events", "failed"),
+        ("waiting", "retrying-events", "will be retried after an error"),
+    ):
         if rules := {rule: count for found, rule, count in failing if found == state}:
             count = sum(rules.values())
-            yield Entry(kind, count, f"{counted(count, 'event')} of this user {outcome} in the {named('rule', rules)}.",
-                        command_for(f"event list --{state} --rule", min(rules)), only(rules))
+            yield Entry(
+                kind,
+                count,
+                f"{counted(count, 'event')} of this user {outcome} in the {named('rule', rules)}.",
+                command_for(f"event list --{state} --rule", min(rules)),
+                only(rules),
+            )
     if count := view.total("held WHERE user = ? AND id > ?", user, removed_at, level=AUTOMATION).number:
-        yield Entry("pending-files", count, f"Inspection has not yet released {counted(count, 'upload')}.",
-                    "raftmft inspection list")
+        yield Entry(
+            "pending-files",
+            count,
+            f"Inspection has not yet released {counted(count, 'upload')}.",
+            "raftmft inspection list",
+        )
     misses = view.rows("SELECT name, count(*) FROM misses WHERE state = 'open' GROUP BY name", level=EXPECTED_FILES)
     if missed := {name: count for name, count in misses if name in expectations}:
         count = sum(missed.values())
-        yield Entry("missed-files", count, f"{counted(count, 'deadline')} of the {named('expectation', missed)} passed "
-                    "without the expected transfer.", command_for("expect misses", min(missed)), only(missed))
+        yield Entry(
+            "missed-files",
+            count,
+            f"{counted(count, 'deadline')} of the {named('expectation', missed)} passed without the expected transfer.",
+            command_for("expect misses", min(missed)),
+            only(missed),
+        )

@@ -71,8 +71,9 @@ class ChunkCache:
 class ChunkReader:
     """Reads verified chunks for all sessions of one worker."""
 
-    def __init__(self, link: NodeLink, directory: str, keys: ContentKeys | None = None,
-                 remote: RemoteChunks | None = None) -> None:
+    def __init__(
+        self, link: NodeLink, directory: str, keys: ContentKeys | None = None, remote: RemoteChunks | None = None
+    ) -> None:
         self._link, self._keys, self._remote = link, keys or ContentKeys(), remote
         self.segments = SegmentReader(directory)
         self.threads = ThreadPoolExecutor(READ_THREADS, "read")
@@ -80,12 +81,14 @@ class ChunkReader:
 
     def may_fetch_early(self) -> bool:
         """Returns whether some chunks come from other members, and there is memory for fetching one in advance."""
-        return (self._remote is not None and self._remote.is_needed
-                and self.cache.used_bytes + self.cache.arriving_bytes < AHEAD_BELOW_BYTES)
+        return (
+            self._remote is not None
+            and self._remote.is_needed
+            and self.cache.used_bytes + self.cache.arriving_bytes < AHEAD_BELOW_BYTES
+        )
 
     async def load(self, chunk_id: bytes, place: Location | None = None) -> bytes:
-        """Returns a verified chunk in its stored form, trying `place` first. Raises RaftmftError if no copy is intact.
-        """
+        """Returns a verified chunk in its stored form, trying `place` first. Raises RaftmftError if no copy is intact."""
         return bytes(await self._load(chunk_id, place, None))
 
     async def content(self, chunk_id: bytes, length: int, place: Location | None = None) -> Bytes:
@@ -117,8 +120,12 @@ class ChunkReader:
     async def _load(self, chunk_id: bytes, place: Location | None, length: int | None) -> Bytes:
         loop = asyncio.get_running_loop()
         for _ in range(ATTEMPTS):
-            if place is None and length is not None and self._remote is not None and (
-                    stored := await self._remote.fetch(chunk_id, length)):
+            if (
+                place is None
+                and length is not None
+                and self._remote is not None
+                and (stored := await self._remote.fetch(chunk_id, length))
+            ):
                 return self._decrypt(stored, length)
             if place is None:
                 place = (await self.locate([chunk_id]))[0]
@@ -237,8 +244,7 @@ class Content:
         return ids[position * ID_SIZE : (position + 1) * ID_SIZE]
 
     async def ids(self, first: int, end: int) -> bytes:
-        """Returns the concatenated ids of the slots `first` to `end - 1`, which must exist and share one index chunk.
-        """
+        """Returns the concatenated ids of the slots `first` to `end - 1`, which must exist and share one index chunk."""
         group = first // IDS_PER_INDEX
         index, start = (await self.index(group) if first < self._indexed else b""), group * IDS_PER_INDEX
         own = self._ids[self._index_ids + max(0, first - self._indexed) : self._index_ids + max(0, end - self._indexed)]

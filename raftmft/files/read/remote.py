@@ -55,7 +55,8 @@ class RemoteChunks:
         """Whether there are chunks that this member does not own."""
         view = self._peers.view
         return bool(view.peers) and (
-            len(view.storing) > view.replicas or all(member.id != view.me for member in view.storing))
+            len(view.storing) > view.replicas or all(member.id != view.me for member in view.storing)
+        )
 
     async def fetch(self, chunk_id: bytes, length: int) -> memoryview | None:
         """Returns the verified stored form of a chunk with `length` bytes of content.
@@ -126,7 +127,11 @@ class RemoteChunks:
             return None
         if blake3(data).digest() == chunk_id:
             return data
-        log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
-                  extra=fields(member=member, chunk=chunk_id))
+        log.error(
+            "%s sent data for chunk %s that does not match its hash",
+            member,
+            chunk_id.hex()[:16],
+            extra=fields(member=member, chunk=chunk_id),
+        )
         self._peers.request(member, GET, (chunk_id, length, True))  # it verifies its copy, and has it repaired
         return None

@@ -51,8 +51,9 @@ class ChunkServer:
 
     def _handle(self, request: Incoming) -> None:
         chunk_id, length, is_suspect = request.args
-        if not (type(chunk_id) is bytes and len(chunk_id) == ID_SIZE and type(length) is int
-                and 0 < length <= CHUNK_SIZE):
+        if not (
+            type(chunk_id) is bytes and len(chunk_id) == ID_SIZE and type(length) is int and 0 < length <= CHUNK_SIZE
+        ):
             raise ValueError("the chunk's id or length is invalid")
         place = None if self.places is None or is_suspect else self.places.get(chunk_id)
         if place is not None and (data := self._segments.read_cached(place, chunk_id, verifies=False)):

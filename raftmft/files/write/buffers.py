@@ -190,8 +190,7 @@ class Budget:
     def has_capacity(self, slots: int) -> bool:
         """Returns whether this many more slots fit into memory."""
         total = self.held + slots
-        return total <= self._most and (
-            total <= LEAST_SLOTS or self.worker is None or self.worker.has_capacity(slots))
+        return total <= self._most and (total <= LEAST_SLOTS or self.worker is None or self.worker.has_capacity(slots))
 
     @property
     def held(self) -> int:

@@ -143,8 +143,11 @@ class Checkpoints:
 
     def tick(self) -> None:
         """Starts a checkpoint if the oldest uncovered byte is EVERY_S old. Called every TICK_S."""
-        if self._may_run() and self._written_at is not None and (
-                time.monotonic() - self._written_at >= self.timings.every_s * self._every_factor):
+        if (
+            self._may_run()
+            and self._written_at is not None
+            and (time.monotonic() - self._written_at >= self.timings.every_s * self._every_factor)
+        ):
             self._start(with_tail=True)
 
     def is_behind(self) -> bool:
@@ -215,8 +218,13 @@ class Checkpoints:
 
     def _may_run(self) -> bool:
         upload = self._upload
-        return (self._is_kept and not self._is_stopped and self._running is None and upload.saves.failure is None
-                and not upload.is_removed)
+        return (
+            self._is_kept
+            and not self._is_stopped
+            and self._running is None
+            and upload.saves.failure is None
+            and not upload.is_removed
+        )
 
     def _next_late_at(self) -> float:
         """Returns when the next checkpoint will be late, even if a stalled worker has missed the tick to start it."""
@@ -266,8 +274,11 @@ class Checkpoints:
     def _may_omit_tail(self, now: float) -> bool:
         """Returns whether the only unfinished slot is so new that the next checkpoint is early enough for it."""
         upload, start = self._upload, self._slots_end - CHUNK_SIZE
-        return (now - self._last_slot_at < min(TICK_S, self.timings.every_s)
-                and self._done < start < upload.prefix.end and upload.slots.keys() == {start // CHUNK_SIZE})
+        return (
+            now - self._last_slot_at < min(TICK_S, self.timings.every_s)
+            and self._done < start < upload.prefix.end
+            and upload.slots.keys() == {start // CHUNK_SIZE}
+        )
 
     async def _saved_up_to(self, end: int) -> None:
         """Waits for the saves before an offset, while later ones continue. Raises the upload's failure."""
@@ -290,8 +301,11 @@ class Checkpoints:
         is_done = False
         try:
             end, tail_id = await self._store_tail(size) if with_tail else (size, b"")
-            if end == self._done and min(changed_before, table.lowest_change) >= chunk_count(end) and not (
-                    is_asked and end):
+            if (
+                end == self._done
+                and min(changed_before, table.lowest_change) >= chunk_count(end)
+                and not (is_asked and end)
+            ):
                 return
             manifest = await table.checkpoint(end, upload.store_index, tail_id, is_slow=end - self._done < EVERY_BYTES)
             if table.lowest_change < chunk_count(end):

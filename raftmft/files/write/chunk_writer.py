@@ -53,8 +53,15 @@ class ChunkWriter:
     a failed fsync cannot be retried safely.
     """
 
-    def __init__(self, link: NodeLink, directory: str, writer: str, segment_bytes: int,
-                 on_broken: Callable[[str], None], keys: ContentKeys | None = None) -> None:
+    def __init__(
+        self,
+        link: NodeLink,
+        directory: str,
+        writer: str,
+        segment_bytes: int,
+        on_broken: Callable[[str], None],
+        keys: ContentKeys | None = None,
+    ) -> None:
         self._link, self._keys = link, keys or ContentKeys()
         self._segments = SegmentWriter(directory, writer, segment_bytes, last_number=0)  # each worker has a new name
         self._on_broken = on_broken
@@ -72,8 +79,15 @@ class ChunkWriter:
         """Returns a small chunk as it would be stored. It runs on the event loop."""
         return bytes(self._keys.encrypt(data, memoryview(bytearray(len(data) + ENCRYPTION_BYTES))))
 
-    async def append(self, data: Buffer | Encoded, digest: blake3 | None = None, known: Container[bytes] = (), *,
-                     is_index: bool = False, may_hold: bool = True) -> Appended:
+    async def append(
+        self,
+        data: Buffer | Encoded,
+        digest: blake3 | None = None,
+        known: Container[bytes] = (),
+        *,
+        is_index: bool = False,
+        may_hold: bool = True,
+    ) -> Appended:
         """Appends a chunk, which is then readable but not yet durable, or holds it. The caller must `put` it next.
 
         If the id is in `known`, nothing is appended and the location is None. The data is also fed to `digest`, if
@@ -85,7 +99,8 @@ class ChunkWriter:
             self._start_sync().add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
             chunk, is_known, place = await asyncio.get_running_loop().run_in_executor(
-                self._appending, self._append, data, digest, known, is_index, may_hold and self.outbox.is_open())
+                self._appending, self._append, data, digest, known, is_index, may_hold and self.outbox.is_open()
+            )
         except StoreBroken as error:
             self._on_broken(str(error))
             raise
@@ -113,7 +128,8 @@ class ChunkWriter:
         assert chunk is not None
         try:
             is_put = await self._link.request(
-                PutHeldChunk(upload, chunk.id, number, len(chunk.stored), is_index, is_disk_full))
+                PutHeldChunk(upload, chunk.id, number, len(chunk.stored), is_index, is_disk_full)
+            )
         finally:
             if not is_put:
                 self.outbox.discard(number)
@@ -199,8 +215,9 @@ class ChunkWriter:
                 self._on_broken(str(error))
                 raise
 
-    def _append(self, data: Buffer | Encoded, digest: blake3 | None, known: Container[bytes],
-                is_index: bool, may_hold: bool) -> tuple[Encoded, bool, Location | None]:
+    def _append(
+        self, data: Buffer | Encoded, digest: blake3 | None, known: Container[bytes], is_index: bool, may_hold: bool
+    ) -> tuple[Encoded, bool, Location | None]:
         """Returns the chunk, whether it is in `known`, and its location if it was appended."""
         chunk = self._encode(data, digest, is_index)
         is_known = chunk.id in known

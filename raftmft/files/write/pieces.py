@@ -51,8 +51,11 @@ def next_start(starts: Sequence[int], stored: int, length: int) -> int:
         return 0
     if len(starts) + 1 < MAX_PIECES:
         return stored
-    return next(start for number, (start, end) in enumerate(pairwise([0, *starts, stored]))
-                if (end - start) * (MAX_PIECES - number) <= 2 * (stored - start))
+    return next(
+        start
+        for number, (start, end) in enumerate(pairwise([0, *starts, stored]))
+        if (end - start) * (MAX_PIECES - number) <= 2 * (stored - start)
+    )
 
 
 def encode(slot: Buffer, start: int) -> bytes:

@@ -56,7 +56,7 @@ class RunningDigest:
             began_s, first = time.monotonic(), self.size // CHUNK_SIZE
             numbers = range(first, min(first + READ_AHEAD_CHUNKS, chunk_count(upload.size)))
             for number, chunk in zip(numbers, await asyncio.gather(*map(upload.bytes_of, numbers)), strict=True):
-                self.update(self.size, memoryview(chunk)[self.size - number * CHUNK_SIZE:])
+                self.update(self.size, memoryview(chunk)[self.size - number * CHUNK_SIZE :])
             self._read_back_s += time.monotonic() - began_s
 
     def verify(self, size: int) -> None:

@@ -63,8 +63,15 @@ class StreamDigest:
 class Saves:
     """The saves in progress for one upload. `changed` signals any progress, and `failure` is the first error."""
 
-    def __init__(self, writer: ChunkWriter, table: SlotTable, budget: Budget, upload: int, window: int,
-                 on_done: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        writer: ChunkWriter,
+        table: SlotTable,
+        budget: Budget,
+        upload: int,
+        window: int,
+        on_done: Callable[[int], None],
+    ) -> None:
         """`on_done` is called with the slot's number after each save, successful or not."""
         self._writer, self._table, self._budget = writer, table, budget
         self._upload, self._window, self._on_done = upload, max(1, window), on_done

@@ -133,8 +133,7 @@ class SlotTable:
             end = min(slots, (slot // PAGE_SLOTS + 1) * PAGE_SLOTS)
             first = slot % PAGE_SLOTS
             window = page[first * ID_SIZE : (first + end - slot) * ID_SIZE]
-            if NO_CHUNK in window and any(
-                    window[i : i + ID_SIZE] == NO_CHUNK for i in range(0, len(window), ID_SIZE)):
+            if NO_CHUNK in window and any(window[i : i + ID_SIZE] == NO_CHUNK for i in range(0, len(window), ID_SIZE)):
                 return True
             slot = end
         return False

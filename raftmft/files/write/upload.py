@@ -52,9 +52,21 @@ log = logging.getLogger(__name__)
 class Upload:
     """One upload. One session calls its methods, one at a time. Checkpoints run concurrently with them."""
 
-    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
-                 begun: Begun, timings: CheckpointTimings, *, window: int, is_append: bool, is_truncated: bool,
-                 path: Path = ()) -> None:
+    def __init__(
+        self,
+        link: NodeLink,
+        writer: ChunkWriter,
+        reader: ChunkReader,
+        budget: Budget,
+        session: int,
+        begun: Begun,
+        timings: CheckpointTimings,
+        *,
+        window: int,
+        is_append: bool,
+        is_truncated: bool,
+        path: Path = (),
+    ) -> None:
         """`begun` is the node's reply to BeginUpload. `path` is only for reports, since the file may be renamed."""
         self.path, self.begun_by = path, operation_ids.present()
         self.id, self.file = begun.upload, begun.file
@@ -340,9 +352,19 @@ class Upload:
     def over_base(self, base: Base) -> Upload:
         """Returns a copy of this appending upload on another version of its file, with nothing appended yet."""
         begun = Begun(self.id, self.file, self.mode, base)
-        fresh = Upload(self.link, self.writer, self._reader, self._budget, self.session, begun,
-                       self.checkpoints.timings, window=self._window, is_append=True, is_truncated=False,
-                       path=self.path)
+        fresh = Upload(
+            self.link,
+            self.writer,
+            self._reader,
+            self._budget,
+            self.session,
+            begun,
+            self.checkpoints.timings,
+            window=self._window,
+            is_append=True,
+            is_truncated=False,
+            path=self.path,
+        )
         fresh.attrs, fresh.is_changed = self.attrs, True
         return fresh
 
@@ -367,8 +389,7 @@ class Upload:
 
     # --- reading ---------------------------------------------------------------------------------
     async def read(self, offset: int, length: int) -> bytes:
-        """Returns the upload's bytes, including unpublished ones. Raises RaftmftError if some were lost in a failure.
-        """
+        """Returns the upload's bytes, including unpublished ones. Raises RaftmftError if some were lost in a failure."""
         if self.saves.is_lossy:
             raise self.saves.failure or RaftmftError("the upload has failed, and some of its data was discarded")
         end = min(self.size, offset + length)
@@ -385,8 +406,14 @@ class Upload:
         """Returns the attributes that the writing session sees."""
         now = int(self._touched_s)
         kind = self.mode & ~MODE_BITS
-        return FileAttrs(size=self.size, uid=uid, gid=uid, mode=kind | self.attrs.get("mode", self.mode & MODE_BITS),
-                         atime=self.attrs.get("atime", now), mtime=self.attrs.get("mtime", now))
+        return FileAttrs(
+            size=self.size,
+            uid=uid,
+            gid=uid,
+            mode=kind | self.attrs.get("mode", self.mode & MODE_BITS),
+            atime=self.attrs.get("atime", now),
+            mtime=self.attrs.get("mtime", now),
+        )
 
     # --- ending ----------------------------------------------------------------------------------
     async def publish(self, *, goes_on: bool = False) -> None:
@@ -411,24 +438,47 @@ class Upload:
             return
         manifest, digest = await self.store_content(goes_on=goes_on)
         request = Publish(
-            self.session, self.id, self.path, manifest, digest, Attrs(**self.attrs),
-            base=self.version if self.appended_from is not None else 0, goes_on=goes_on, condition=self.condition)
+            self.session,
+            self.id,
+            self.path,
+            manifest,
+            digest,
+            Attrs(**self.attrs),
+            base=self.version if self.appended_from is not None else 0,
+            goes_on=goes_on,
+            condition=self.condition,
+        )
         published = await request_in_turn(self.link, request, self._operation_id)
         if published is not None and not goes_on:
             self.published_version = published.version
         elif published is not None:
             self._published, self.reports_close = manifest, published.reports_close
-            self._goes_on(manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode,
-                          published.mtime)
+            self._goes_on(
+                manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode, published.mtime
+            )
 
     async def _publish_inline(self) -> bool:
         """Publishes a small file with its content in the entry. Returns False if the chunk must be stored instead."""
         slot = self.slots.get(0)
-        if (slot is None or not slot.is_dirty or not len(slot.buffer) == self.size <= MAX_INLINE_BYTES or self._readers
-                or self.saves.numbers or self.condition is not None or self.appended_from is not None):
+        if (
+            slot is None
+            or not slot.is_dirty
+            or not len(slot.buffer) == self.size <= MAX_INLINE_BYTES
+            or self._readers
+            or self.saves.numbers
+            or self.condition is not None
+            or self.appended_from is not None
+        ):
             return False
-        request = PublishInline(self.session, self.id, self.path, self.size, self.writer.stored_form(slot.buffer),
-                                blake3(slot.buffer).hexdigest(), Attrs(**self.attrs))
+        request = PublishInline(
+            self.session,
+            self.id,
+            self.path,
+            self.size,
+            self.writer.stored_form(slot.buffer),
+            blake3(slot.buffer).hexdigest(),
+            Attrs(**self.attrs),
+        )
         try:
             self.published_version = await request_in_turn(self.link, request, self._operation_id)
         except Refused:
@@ -457,8 +507,12 @@ class Upload:
         try:
             await self.commit_end(keep=keep and not self.is_too_large)
         except RaftmftError as error:
-            log.debug("could not end upload %d, which will end with its session: %s", self.id, error,
-                      extra=fields(upload=self.id, session=self.session, op=operation_ids.present()))
+            log.debug(
+                "could not end upload %d, which will end with its session: %s",
+                self.id,
+                error,
+                extra=fields(upload=self.id, session=self.session, op=operation_ids.present()),
+            )
 
     async def commit_end(self, *, keep: bool) -> None:
         """Ends the upload without publishing. Raises RaftmftError if the node does not confirm that."""
@@ -525,8 +579,13 @@ class Upload:
 
     def _saved(self, number: int) -> None:
         slot = self.slots.get(number)
-        if (slot is not None and slot.is_dirty and len(slot.buffer) == CHUNK_SIZE and not self.saves.is_full
-                and self.saves.failure is None):
+        if (
+            slot is not None
+            and slot.is_dirty
+            and len(slot.buffer) == CHUNK_SIZE
+            and not self.saves.is_full
+            and self.saves.failure is None
+        ):
             self._save(number)  # it became full while a copy of it was being saved
         self.checkpoints.stored()
 

@@ -39,9 +39,16 @@ class ItemChecks(Generic[T]):
     result, or None if it has none. `run` must be running once there are more than MAX_CHECKED_AT_ONCE items.
     """
 
-    def __init__(self, noun: str, command: str, state: ReplicatedState, commands: Iterable[type[c.Command]],
-                 names: Callable[[], Iterable[str]], begin: Callable[[], Callable[[str], T | None]],
-                 is_problem: Callable[[T], bool] = bool) -> None:
+    def __init__(
+        self,
+        noun: str,
+        command: str,
+        state: ReplicatedState,
+        commands: Iterable[type[c.Command]],
+        names: Callable[[], Iterable[str]],
+        begin: Callable[[], Callable[[str], T | None]],
+        is_problem: Callable[[T], bool] = bool,
+    ) -> None:
         self.noun, self.command = noun, command
         self._names, self._begin, self._is_problem = names, begin, is_problem
         self._results: dict[str, T] = {}

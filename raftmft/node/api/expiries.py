@@ -75,8 +75,14 @@ class ExpirySearch:
 
     async def read_certificates(self, owner: str, words: str, query: str, *values: Any, level: int = BASELINE) -> None:
         """Adds certificates from the rows (name, PEM text) of a query. `raftmft WORDS NAME` replaces them."""
-        await self.read(lambda view: (item for name, pem in view.rows(query, *values, level=level) if pem
-                                      for item in certificates_of(owner, name, pem, command_for(words, name))))
+        await self.read(
+            lambda view: (
+                item
+                for name, pem in view.rows(query, *values, level=level)
+                if pem
+                for item in certificates_of(owner, name, pem, command_for(words, name))
+            )
+        )
 
 
 _validities: dict[bytes, dict[str, tuple[int, int]]] = {}
@@ -89,8 +95,12 @@ def certificates_of(owner: str, name: str, pem: str, command: str) -> list[Expir
         if len(_validities) >= MAX_CACHED:
             _validities.clear()
         found = _validities[digest] = _parse(pem)
-    return [Expiry("certificate", owner, name, f"certificate {subject}", end_ms, "Replace the certificate.", command,
-                   begin_ms) for subject, (end_ms, begin_ms) in found.items()]
+    return [
+        Expiry(
+            "certificate", owner, name, f"certificate {subject}", end_ms, "Replace the certificate.", command, begin_ms
+        )
+        for subject, (end_ms, begin_ms) in found.items()
+    ]
 
 
 def _parse(pem: str) -> dict[str, tuple[int, int]]:

@@ -62,15 +62,20 @@ def limit_field(things: str, default: int | None = None, high: int = 10_000) -> 
 def sort_fields(keys: Iterable[str]) -> tuple[Field, Field]:
     """Returns the query fields `sort` and `offset` of a list that can be sorted by these keys."""
     choices = tuple(sign + key for key in keys for sign in ("", "-"))
-    return (Field("sort", "text", "the key to sort by, preceded by - for descending order", choices=choices),
-            Field("offset", "whole", "the number of entries to skip, to get further pages of a sorted list"))
+    return (
+        Field("sort", "text", "the key to sort by, preceded by - for descending order", choices=choices),
+        Field("offset", "whole", "the number of entries to skip, to get further pages of a sorted list"),
+    )
 
 
 def fields_of(model: type[Resource], without: Container[str] = ()) -> tuple[Field, ...]:
     """Returns the fields of a resource, for a request."""
     shapes = {name: Shape.of(field) for name, field in model.fields().items()}
-    return tuple(Field(name, shapes[name].kind, field.description or "", field.is_required(), *shapes[name][1:])
-                 for name, field in model.fields().items() if name not in without)
+    return tuple(
+        Field(name, shapes[name].kind, field.description or "", field.is_required(), *shapes[name][1:])
+        for name, field in model.fields().items()
+        if name not in without
+    )
 
 
 def read_resource(model: type[Resource], body: Fields) -> Fields:
@@ -115,9 +120,12 @@ def _read(model: type[Resource], given: Fields) -> Fields:
 @cache
 def _model(fields: tuple[Field, ...]) -> type[Resource]:
     definitions: Fields = {
-        f"the {field.name}": (_annotation(field.shape),
-                              pydantic.Field(... if field.required else None, alias=field.name))
-        for field in fields}
+        f"the {field.name}": (
+            _annotation(field.shape),
+            pydantic.Field(... if field.required else None, alias=field.name),
+        )
+        for field in fields
+    }
     return pydantic.create_model("Request", __base__=Resource, **definitions)
 
 
@@ -134,8 +142,11 @@ def _annotation(shape: Shape) -> Any:
         "texts": Annotated[list[text], pydantic.Field(max_length=MAX_TEXTS)],
         "whole": Annotated[int, pydantic.Field(ge=shape.low, le=shape.high)],
         "flag": bool,
-        "time": Annotated[str, pydantic.AfterValidator(milliseconds_of),
-                          pydantic.WithJsonSchema({"type": "string", "format": "date-time"})],
+        "time": Annotated[
+            str,
+            pydantic.AfterValidator(milliseconds_of),
+            pydantic.WithJsonSchema({"type": "string", "format": "date-time"}),
+        ],
         "object": an_object,
         "objects": Annotated[list[an_object], pydantic.Field(max_length=MAX_TEXTS)],
     }[shape.kind]

@@ -26,37 +26,67 @@ class Pools:
 
     def overlapping(self, one: KnownGateway) -> list[KnownGateway]:
         """Returns the outsiders that are known to use some of its passive ports."""
-        return [other for other in self.outsiders(one) if one.report.passive_ports and other.report.passive_ports
-                and overlap(port_range_of(one.report.passive_ports), port_range_of(other.report.passive_ports))]
+        return [
+            other
+            for other in self.outsiders(one)
+            if one.report.passive_ports
+            and other.report.passive_ports
+            and overlap(port_range_of(one.report.passive_ports), port_range_of(other.report.passive_ports))
+        ]
 
     def findings(self, one: KnownGateway) -> Iterator[Finding]:
         """Yields at most one line about the gateway's part in its pool."""
         if not one.pool:
             return
         report = one.report
-        peers = [other for other in self.serving
-                 if other is not one and other.pool == one.pool and other.report.passive_ports]
+        peers = [
+            other
+            for other in self.serving
+            if other is not one and other.pool == one.pool and other.report.passive_ports
+        ]
         if not report.passive_ports:
-            yield Finding(POOL, PROBLEM, f"{one.name} runs version {report.version}, which cannot take part in a pool",
-                          "upgrade the gateway")
+            yield Finding(
+                POOL,
+                PROBLEM,
+                f"{one.name} runs version {report.version}, which cannot take part in a pool",
+                "upgrade the gateway",
+            )
         elif differing := [other for other in peers if other.report.passive_ports != report.passive_ports]:
-            yield Finding(POOL, PROBLEM, f"{one.name} has the passive ports {report.passive_ports}, but "
-                                         f"{differing[0].name} has {differing[0].report.passive_ports}",
-                          "give all gateways of the pool the same --ftp-passive-ports")
+            yield Finding(
+                POOL,
+                PROBLEM,
+                f"{one.name} has the passive ports {report.passive_ports}, but "
+                f"{differing[0].name} has {differing[0].report.passive_ports}",
+                "give all gateways of the pool the same --ftp-passive-ports",
+            )
         elif missing := [other.name for other in peers if other.name not in report.peers]:
-            yield Finding(POOL, PROBLEM, f"{one.name} cannot forward to the {named('gateway', missing)}",
-                          "let the gateways connect to each other's address in raftmft gateway list")
+            yield Finding(
+                POOL,
+                PROBLEM,
+                f"{one.name} cannot forward to the {named('gateway', missing)}",
+                "let the gateways connect to each other's address in raftmft gateway list",
+            )
         elif report.unopened_ports:
-            yield Finding(POOL, WARNING, f"{one.name} cannot open {counted(report.unopened_ports, 'passive port')}",
-                          "on its host, find what uses them (ss -tanp), or raise ulimit -n")
+            yield Finding(
+                POOL,
+                WARNING,
+                f"{one.name} cannot open {counted(report.unopened_ports, 'passive port')}",
+                "on its host, find what uses them (ss -tanp), or raise ulimit -n",
+            )
         elif peers:
             yield Finding(POOL, OK, f"{one.name} forwards to {', '.join(other.name for other in peers)}")
 
     def attention(self) -> Iterator[Entry]:
         """Yields at most one entry, which explains the first gateway that has a problem."""
         if found := {one.name: text for one in self.serving if (text := self._problem_of(one))}:
-            yield Entry("gateway-pools", len(found), f"FTPS transfers can fail: {next(iter(found.values()))}.",
-                        "raftmft doctor", only(found), CLIENTS_FAIL)
+            yield Entry(
+                "gateway-pools",
+                len(found),
+                f"FTPS transfers can fail: {next(iter(found.values()))}.",
+                "raftmft doctor",
+                only(found),
+                CLIENTS_FAIL,
+            )
 
     def _problem_of(self, one: KnownGateway) -> str:
         for finding in self.findings(one):
@@ -64,8 +94,10 @@ class Pools:
                 return f"the gateway {finding.found}; {finding.advice}"
         outcomes = one.report.outcomes
         if is_frequent(TIMED_OUT, outcomes) and (rivals := self.overlapping(one)):
-            return (f"{outcomes[TIMED_OUT]} of the last {sum(outcomes.values())} data connections did not arrive at "
-                    f"the gateway {one.name}; {pool_advice([one, *rivals])}")
+            return (
+                f"{outcomes[TIMED_OUT]} of the last {sum(outcomes.values())} data connections did not arrive at "
+                f"the gateway {one.name}; {pool_advice([one, *rivals])}"
+            )
         return ""
 
 

@@ -26,10 +26,14 @@ NO_TOKEN = "an admin token is required; use --admin-token-file, or set RAFTMFT_A
 WRONG_TOKEN = "the admin token is invalid or was revoked; create a new one with raftmft admin-token create"
 HEADERS = {
     b"content-security-policy": b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-                                b"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-                                b"require-trusted-types-for 'script'",
-    b"x-content-type-options": b"nosniff", b"referrer-policy": b"same-origin", b"cache-control": b"no-store",
-    b"cross-origin-opener-policy": b"same-origin", b"cross-origin-resource-policy": b"same-origin"}
+    b"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    b"require-trusted-types-for 'script'",
+    b"x-content-type-options": b"nosniff",
+    b"referrer-policy": b"same-origin",
+    b"cache-control": b"no-store",
+    b"cross-origin-opener-policy": b"same-origin",
+    b"cross-origin-resource-policy": b"same-origin",
+}
 
 
 class Guard:
@@ -45,6 +49,7 @@ class Guard:
 
     async def __call__(self, scope: dict[str, Any], receive: App, send: App) -> None:
         """Handles one ASGI request."""
+
         async def send_with_headers(message: dict[str, Any]) -> None:
             if message["type"] == "http.response.start":
                 given = dict(message["headers"])

@@ -42,6 +42,7 @@ async def listing(key: str, items: Iterable[T], describe: Callable[[T], Any]) ->
 
 async def large_response(value: dict[str, Any]) -> Response:
     """Returns a value as JSON, and empties it. Nothing may change the value meanwhile."""
+
     def encode() -> bytes:
         body = bytearray()
         for piece in _ENCODER.iterencode(value):

@@ -34,6 +34,7 @@ _NAMES: dict[type, str] = {str: "string", int: "integer", float: "number", bool:
 
 def with_document(operations: Sequence[Operation]) -> list[Operation]:
     """Returns `operations` plus one that serves the OpenAPI document of them all."""
+
     @cache
     def cached() -> dict[str, Any]:  # not at start-up, because pydantic takes a while
         return document(described)
@@ -57,10 +58,17 @@ def document(operations: Sequence[Operation]) -> dict[str, Any]:
         "paths": paths,
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
-            "schemas": {"Error": {
-                "type": "object", "required": ["error", "code"], "additionalProperties": False,
-                "properties": {"error": {"type": "string", "description": "one line with the cause and the next step"},
-                               "code": {"type": "string", "description": "a machine-readable error code"}}}},
+            "schemas": {
+                "Error": {
+                    "type": "object",
+                    "required": ["error", "code"],
+                    "additionalProperties": False,
+                    "properties": {
+                        "error": {"type": "string", "description": "one line with the cause and the next step"},
+                        "code": {"type": "string", "description": "a machine-readable error code"},
+                    },
+                }
+            },
         },
     }
 
@@ -74,30 +82,48 @@ def shape(answer: Any) -> dict[str, Any]:
     if isinstance(answer, tuple):
         return {"anyOf": [shape(answer[0]), {"type": "null"}]}
     if isinstance(answer, dict):
-        return {"type": "object", "required": [name for name in answer if not name.endswith("?")],
-                "additionalProperties": False,
-                "properties": {name.removesuffix("?"): shape(value) for name, value in answer.items()}}
+        return {
+            "type": "object",
+            "required": [name for name in answer if not name.endswith("?")],
+            "additionalProperties": False,
+            "properties": {name.removesuffix("?"): shape(value) for name, value in answer.items()},
+        }
     return {"type": _NAMES[answer]}
 
 
 def _operation(operation: Operation) -> dict[str, Any]:
-    errors = {status: {"description": text, "content": {"application/json": {"schema": {
-        "$ref": "#/components/schemas/Error"}}}} for status, text in ERRORS.items()}
+    errors = {
+        status: {
+            "description": text,
+            "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
+        }
+        for status, text in ERRORS.items()
+    }
     described: dict[str, Any] = {
         "operationId": f"{operation.method.lower()} {operation.path.removeprefix(V1)}",
         "summary": operation.summary,
         "description": f"Needs the role {operation.needs}{', or manager for its own groups' * operation.managers}.",
         "parameters": [*_path_parameters(operation), *(_parameter(field, "query") for field in operation.query)],
-        "responses": {"200": {"description": "Success", "content": {operation.media_type: {
-            "schema": shape(operation.answer)}}}, **errors, **_TOO_LONG},
+        "responses": {
+            "200": {"description": "Success", "content": {operation.media_type: {"schema": shape(operation.answer)}}},
+            **errors,
+            **_TOO_LONG,
+        },
     }
     if operation.body:
         described["requestBody"] = {
             "required": any(field.required for field in operation.body),
-            "content": {"application/json": {"schema": {
-                "type": "object", "additionalProperties": False,
-                "required": [field.name for field in operation.body if field.required],
-                "properties": {field.name: field.schema() for field in operation.body}}}}}
+            "content": {
+                "application/json": {
+                    "schema": {
+                        "type": "object",
+                        "additionalProperties": False,
+                        "required": [field.name for field in operation.body if field.required],
+                        "properties": {field.name: field.schema() for field in operation.body},
+                    }
+                }
+            },
+        }
     return described
 
 

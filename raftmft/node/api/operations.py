@@ -50,8 +50,16 @@ ANYBODY = "anybody"
 _RANKS = (ANYBODY, *ROLES)
 TOO_OFTEN = "too_often"
 NOT_SIGNED_IN = "you are not signed in, or your sign-in has expired"
-_STATUS = {Code.NOT_FOUND: 404, Code.NO_USER: 404, Code.NO_SESSION: 404, Code.EXISTS: 409, Code.CONFLICT: 409,
-           Code.PERMISSION: 403, TOO_OFTEN: 429, Code.INTERNAL: 500}
+_STATUS = {
+    Code.NOT_FOUND: 404,
+    Code.NO_USER: 404,
+    Code.NO_SESSION: 404,
+    Code.EXISTS: 409,
+    Code.CONFLICT: 409,
+    Code.PERMISSION: 403,
+    TOO_OFTEN: 429,
+    Code.INTERNAL: 500,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +141,8 @@ def build(operations: Sequence[Operation], routes: Iterable[Route] = ()) -> Star
     paths = sorted(by_path, key=lambda path: [("{" in part, part) for part in path.split("/")])
     return Starlette(
         routes=[*routes, *(Route(path, _endpoint(by_path[path]), methods=list(by_path[path])) for path in paths)],
-        exception_handlers={HTTPException: _http_error, Exception: _internal_error})
+        exception_handlers={HTTPException: _http_error, Exception: _internal_error},
+    )
 
 
 def error(status: int, text: str, code: str, headers: dict[str, str] | None = None) -> Response:
@@ -171,8 +180,13 @@ def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Re
         except NotApplied as failure:
             return error(503, str(failure), "unavailable")
         except RaftmftError as failure:
-            log.warning("%s %s: %s", request.method, operation.path, failure,
-                        extra=fields(request=f"{request.method} {operation.path}", actor=caller.actor))
+            log.warning(
+                "%s %s: %s",
+                request.method,
+                operation.path,
+                failure,
+                extra=fields(request=f"{request.method} {operation.path}", actor=caller.actor),
+            )
             return error(503, str(failure), "failed")
         except ClientDisconnect:
             return error(400, "the client disconnected before the request was complete", Code.INVALID)
@@ -183,7 +197,8 @@ def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Re
 async def _checked(operation: Operation, request: Request, caller: Caller) -> Call:
     declared = {field.name for field in operation.where}
     path = request.path_params | from_query(
-        operation.where, [(name, text) for name, text in request.path_params.items() if name in declared])
+        operation.where, [(name, text) for name, text in request.path_params.items() if name in declared]
+    )
     query = from_query(operation.query, request.query_params.multi_items())
     body = await _json(request, operation.most_bytes or MAX_BODY_BYTES) if operation.body else {}
     check = partial(from_body, operation.body, body)
@@ -207,11 +222,17 @@ async def _json(request: Request, most_bytes: int) -> Any:
 
 async def _http_error(request: Request, failure: Exception) -> Response:
     assert isinstance(failure, HTTPException)
-    texts = {404: f"there is no route {request.url.path[:200]}; see {V1}/openapi.json",
-             405: f"the method {request.method[:20]} is not allowed for this route"}
+    texts = {
+        404: f"there is no route {request.url.path[:200]}; see {V1}/openapi.json",
+        405: f"the method {request.method[:20]} is not allowed for this route",
+    }
     codes = {404: str(Code.NOT_FOUND), 405: "method"}
-    return error(failure.status_code, texts.get(failure.status_code, failure.detail),
-                 codes.get(failure.status_code, Code.INVALID), dict(failure.headers or {}))
+    return error(
+        failure.status_code,
+        texts.get(failure.status_code, failure.detail),
+        codes.get(failure.status_code, Code.INVALID),
+        dict(failure.headers or {}),
+    )
 
 
 async def _internal_error(request: Request, failure: Exception) -> Response:

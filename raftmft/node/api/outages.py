@@ -145,7 +145,8 @@ class Outages:
             outages, working, *_ = unpack(body)
             self._reported[member] = {
                 (str(kind), clipped(str(name))): Outage(clipped(str(error)), int(version), bool(is_partial))
-                for kind, name, error, version, is_partial, *_ in outages[:MAX_OUTAGES]}
+                for kind, name, error, version, is_partial, *_ in outages[:MAX_OUTAGES]
+            }
             for kind, name in working[:MAX_OUTAGES]:
                 if kind == INSPECTOR:
                     self.forget((kind, name))

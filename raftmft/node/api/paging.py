@@ -44,29 +44,56 @@ class PagedList:
         """The query fields of the list's route."""
         texts = " or ".join((self.key, *self.searched))
         user = [Field(USER, "text", f"only {self.things} that concern this user")] if self.of_user else []
-        return (Field("contains", "text", f"only {self.things} with this text in their {texts}"), *user,
-                limit_field(self.things), *sort_fields((self.key, *self.orders)))
+        return (
+            Field("contains", "text", f"only {self.things} with this text in their {texts}"),
+            *user,
+            limit_field(self.things),
+            *sort_fields((self.key, *self.orders)),
+        )
 
-    async def names(self, path: str, query: Mapping[str, Any], *, among: Collection[str] | None = None,
-                    troubled: Collection[str] = (), **values: int) -> list[str]:
+    async def names(
+        self,
+        path: str,
+        query: Mapping[str, Any],
+        *,
+        among: Collection[str] | None = None,
+        troubled: Collection[str] = (),
+        **values: int,
+    ) -> list[str]:
         """Returns the keys that a request selects in the state at `path`. `values` are parameters of the SQL.
 
         Raises Rejected(NO_USER).
         """
+
         def select(view: StateView) -> list[str]:
             only = self.of_user(view, stored_user(view, query[USER])) if self.of_user and USER in query else among
             conditions = ["1" if only is None else f"{self.key} IN (SELECT value FROM json_each(:only))"]
             if text := composed(query.get("contains", "")).strip().lower():
                 view.db.create_function("lowered", 1, str.lower)  # SQLite's own function handles only ASCII
                 lower = "lower" if text.isascii() else "lowered"
-                conditions.append(" OR ".join(f"instr({lower}(coalesce({column}, '')), :text)"
-                                              for column in (self.key, *self.searched.values())))
+                conditions.append(
+                    " OR ".join(
+                        f"instr({lower}(coalesce({column}, '')), :text)"
+                        for column in (self.key, *self.searched.values())
+                    )
+                )
             order = order_by(query.get("sort", ""), {self.key: f"{self.key} COLLATE NOCASE", **self.orders}, self.key)
-            return [name for name, in view.db.execute(
-                f"SELECT {self.key} FROM {self.source} WHERE ({') AND ('.join(conditions)}) {order} "
-                "LIMIT :limit OFFSET :offset",
-                {"limit": -1, "offset": 0, **query, **values, "text": text, "only": json.dumps(list(only or ())),
-                 "troubled": json.dumps(list(troubled))})]
+            return [
+                name
+                for (name,) in view.db.execute(
+                    f"SELECT {self.key} FROM {self.source} WHERE ({') AND ('.join(conditions)}) {order} "
+                    "LIMIT :limit OFFSET :offset",
+                    {
+                        "limit": -1,
+                        "offset": 0,
+                        **query,
+                        **values,
+                        "text": text,
+                        "only": json.dumps(list(only or ())),
+                        "troubled": json.dumps(list(troubled)),
+                    },
+                )
+            ]
 
         return await read_view(path, lambda view: select(view) if view.level >= self.level else [])
 

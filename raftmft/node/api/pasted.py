@@ -17,5 +17,6 @@ def refuse_file_reference(call: Call, field: str, command: str) -> None:
     that looks like a path is refused, and only in the panel. `command` accepts any secret.
     """
     if call.caller.ticket and _FILE_REFERENCE.fullmatch(call.body.get(field, "").strip()):
-        raise BadRequest(f"{field} looks like @FILE, but the panel reads no files; enter the secret itself, or use "
-                         f"{command}")
+        raise BadRequest(
+            f"{field} looks like @FILE, but the panel reads no files; enter the secret itself, or use {command}"
+        )

@@ -37,9 +37,16 @@ class Previews:
         self._machine, self._epoch = state.machine, epoch
 
     def _route(self, command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> Operation:
-        return Operation("GET", f"{V1}/impact/{command.replace(' ', '-')}",
-                         f"Preview the effects of `raftmft {command}`, without changing anything",
-                         partial(self._answer, preview), SHAPE, role, query=query, managers=managers)
+        return Operation(
+            "GET",
+            f"{V1}/impact/{command.replace(' ', '-')}",
+            f"Preview the effects of `raftmft {command}`, without changing anything",
+            partial(self._answer, preview),
+            SHAPE,
+            role,
+            query=query,
+            managers=managers,
+        )
 
     async def _answer(self, preview: Preview, call: Call) -> Any:
         await self._epoch.barrier()

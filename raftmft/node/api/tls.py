@@ -46,14 +46,22 @@ class AdminTls:
     `context` applies to the next connection, and is None if the port serves plain HTTP.
     """
 
-    def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority: Callable[[], Issued], *,
-                 look_every_s: float = LOOK_EVERY_S) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        data_dir: DataDir,
+        bound: str,
+        authority: Callable[[], Issued],
+        *,
+        look_every_s: float = LOOK_EVERY_S,
+    ) -> None:
         self._settings, self._data_dir, self._authority = settings, data_dir, authority
         self.look_every_s = look_every_s
         self.is_on = needs_tls(bound) or bool(settings.admin_certificate)
         host = settings.advertise if ipaddress.ip_address(bound).is_unspecified else bound
         self.url = settings.admin_url.rstrip("/") or (
-            f"{'https' if self.is_on else 'http'}://{address_text(host, settings.admin_port)}")
+            f"{'https' if self.is_on else 'http'}://{address_text(host, settings.admin_port)}"
+        )
         """The address at which browsers reach the port."""
         self.context: ssl.SSLContext | None = None
         self.validity = Validity()
@@ -100,9 +108,11 @@ class AdminTls:
             kept = read_file(self._data_dir.admin_certificate)
             found = x509.load_pem_x509_certificate(kept)
             found.verify_directly_issued_by(x509.load_pem_x509_certificate(signer.certificate))
-            if (found.public_key() == pem.load_pem_private_key(key, None).public_key()
-                    and found.not_valid_before_utc < datetime.now(UTC) < found.not_valid_after_utc - RENEW_BEFORE
-                    and set(names) <= set(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)):
+            if (
+                found.public_key() == pem.load_pem_private_key(key, None).public_key()
+                and found.not_valid_before_utc < datetime.now(UTC) < found.not_valid_after_utc - RENEW_BEFORE
+                and set(names) <= set(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+            ):
                 return Issued(kept, key)
         issued = sign_server(signer, key, names)
         write_file(self._data_dir.admin_certificate, issued, mode=0o644)
@@ -118,14 +128,20 @@ class AdminTls:
         context.set_alpn_protocols(["http/1.1"])
         leaf = x509.load_pem_x509_certificate(both)
         self.context, self._installed = context, files
-        self.validity = Validity.from_seconds(leaf.not_valid_before_utc.timestamp(),
-                                              leaf.not_valid_after_utc.timestamp())
+        self.validity = Validity.from_seconds(
+            leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
+        )
 
 
 def _names(settings: Settings) -> list[x509.GeneralName]:
     """Returns every name and address by which a client may reach this host."""
-    hosts = [settings.advertise, urlsplit(settings.admin_url).hostname, settings.admin_listen, socket.gethostname(),
-             "localhost", *settings.certificate_hosts(),
-             *(ip.ip if isinstance(ip.ip, str) else ip.ip[0]
-               for adapter in ifaddr.get_adapters() for ip in adapter.ips)]
+    hosts = [
+        settings.advertise,
+        urlsplit(settings.admin_url).hostname,
+        settings.admin_listen,
+        socket.gethostname(),
+        "localhost",
+        *settings.certificate_hosts(),
+        *(ip.ip if isinstance(ip.ip, str) else ip.ip[0] for adapter in ifaddr.get_adapters() for ip in adapter.ips),
+    ]
     return alternative_names(filter(None, hosts))

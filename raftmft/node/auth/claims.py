@@ -33,8 +33,11 @@ def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
     """Returns the user name in the provider's claim. Raises Rejected."""
     who, values = clipped(name_in(claims), 64), values_in(claims, provider) or []
     if len(values) != 1 or not isinstance(values[0], str) or not values[0].isprintable():
-        raise Rejected(Code.PERMISSION, f"single sign-on: the claim {provider.claim} of {who} is missing or is not one "
-                                        "name; check --claim and --scope")
+        raise Rejected(
+            Code.PERMISSION,
+            f"single sign-on: the claim {provider.claim} of {who} is missing or is not one "
+            "name; check --claim and --scope",
+        )
     if provider.claim == "email" and claims.get("email_verified") is not True:
         raise Rejected(Code.PERMISSION, f"single sign-on: the email address of {who} is not verified")
     return values[0]
@@ -89,8 +92,11 @@ def no_role(claims: Mapping[str, Any], provider: Provider) -> Rejected:
     """Returns the refusal for claims that grant no role."""
     name = clipped(name_in(claims), 64)
     if is_overage(claims, provider):
-        return Rejected(GROUP_OVERAGE, f"{name} is in too many groups for the ID token (Entra ID group overage); use "
-                        "app roles with --claim roles, or emit only the groups assigned to the application")
+        return Rejected(
+            GROUP_OVERAGE,
+            f"{name} is in too many groups for the ID token (Entra ID group overage); use "
+            "app roles with --claim roles, or emit only the groups assigned to the application",
+        )
     refusal = f"{name} has no role by the claim {provider.claim}"
     if values_in(claims, provider) is None:
         refusal += ": the provider did not send it; check --claim, --scope and the client's settings at the provider"

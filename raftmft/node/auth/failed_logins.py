@@ -41,8 +41,20 @@ UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
 WRONG_RECOVERY_CODE = "wrong or used recovery code"
 WRONG_SECRET = "unknown credential: "
 """The prefix of the reason for a guessed API key or other token."""
-WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user",
-                   WRONG_RECOVERY_CODE, *UNCHECKED_CODE, NO_CERTIFICATE, FOREIGN_CERTIFICATE, NO_TLS})
+WRONG = frozenset(
+    {
+        "unknown user",
+        "disabled",
+        "wrong password",
+        "wrong one-time code",
+        "no key of this user",
+        WRONG_RECOVERY_CODE,
+        *UNCHECKED_CODE,
+        NO_CERTIFICATE,
+        FOREIGN_CERTIFICATE,
+        NO_TLS,
+    }
+)
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
@@ -73,7 +85,8 @@ class FailedLogins:
         self._seen: RecentSecrets[_Seen] = RecentSecrets()
         self._deferred: Counter[tuple[str, str, bytes]] = Counter()
         self._unreported: Batcher[tuple[str, str, bytes, int]] = Batcher(
-            self._report, delay_s=REPORT_DELAY_S, most_at_once=MAX_UNREPORTED, most_waiting=MAX_UNREPORTED)
+            self._report, delay_s=REPORT_DELAY_S, most_at_once=MAX_UNREPORTED, most_waiting=MAX_UNREPORTED
+        )
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -134,5 +147,8 @@ class FailedLogins:
 
     async def _report(self, attempts: list[tuple[str, str, bytes, int]]) -> None:
         with suppress(RaftmftError):  # without a quorum, no password is checked either
-            await self._epoch.execute(SecretsRefused(tuple(attempts)) if self._epoch.level >= RELEASE_0_5
-                                      else Guessed(tuple(attempt[:2] for attempt in attempts)))
+            await self._epoch.execute(
+                SecretsRefused(tuple(attempts))
+                if self._epoch.level >= RELEASE_0_5
+                else Guessed(tuple(attempt[:2] for attempt in attempts))
+            )

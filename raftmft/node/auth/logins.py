@@ -94,8 +94,14 @@ class Logins:
     reason.
     """
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
-                 limit_waiter: Callable[[str, Login | None], Awaitable[None]] | None = None) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        member: str,
+        cluster_key: Callable[[], bytes],
+        limit_waiter: Callable[[str, Login | None], Awaitable[None]] | None = None,
+    ) -> None:
         self.queue = LoginQueue()
         self.failed = FailedLogins(state.machine, epoch, self.queue, cluster_key)
         self._limit_waiter = limit_waiter
@@ -109,10 +115,12 @@ class Logins:
         self.refused_count = 0
         """The number of logins that this node has refused since it started."""
         self._refusals: Batcher[None] = Batcher(
-            self._commit_refusals, delay_s=REFUSALS_DELAY_S, most_at_once=1, most_waiting=1)
+            self._commit_refusals, delay_s=REFUSALS_DELAY_S, most_at_once=1, most_waiting=1
+        )
         self._repeated: dict[tuple[str, str, str, str], int] = {}
         self._repeats: Batcher[None] = Batcher(
-            self._commit_repeats, delay_s=SPARING_DELAY_S, most_at_once=1, most_waiting=1)
+            self._commit_repeats, delay_s=SPARING_DELAY_S, most_at_once=1, most_waiting=1
+        )
 
     async def run(self) -> None:
         """Commits refusals once a second until cancelled."""
@@ -132,8 +140,7 @@ class Logins:
         self._refusals.delay_s = SPARING_DELAY_S if is_needed else REFUSALS_DELAY_S
 
     def known_as(self, user: str) -> str:
-        """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be decomposed.
-        """
+        """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be decomposed."""
         apart = decomposed(user)
         return apart if apart != user and self._state.machine.users.get(apart) is not None else user
 
@@ -147,8 +154,15 @@ class Logins:
             self.refused(user, address, "address banned", protocol)
             raise Rejected(Code.PERMISSION, BANNED)
 
-    async def password(self, user: str, password: str, address: str, new: str | None = None,
-                       client: str = "", other: OtherProtocol | None = None) -> dict[str, Any]:
+    async def password(
+        self,
+        user: str,
+        password: str,
+        address: str,
+        new: str | None = None,
+        client: str = "",
+        other: OtherProtocol | None = None,
+    ) -> dict[str, Any]:
         """Checks a password and commits the login. Otherwise records the refusal and raises Rejected.
 
         A user who needs a one-time code appends it to the password, for clients that cannot prompt for it.
@@ -159,8 +173,9 @@ class Logins:
             await self._epoch.barrier()
             user = self.directories.account(user)
             code = password[-DIGITS:] if self.codes.is_needed(user) else None
-            credential = await self._proven(user, password if code is None else password[:-DIGITS], secret, address,
-                                            protocol, other)
+            credential = await self._proven(
+                user, password if code is None else password[:-DIGITS], secret, address, protocol, other
+            )
             if credential and other is not None and (reason := other.objection(user)):
                 self.refused(user, address, reason, protocol, secret)
                 other.on_objection(user, reason)
@@ -168,8 +183,18 @@ class Logins:
             if not credential and self.codes.is_used:
                 code = password[-DIGITS:]  # behave as if this user needed a code
             try:
-                return await self.login(user, address, "password", credential, code=code, new=new, client=client,
-                                        sign_in=command, protocol=protocol, secret=secret)
+                return await self.login(
+                    user,
+                    address,
+                    "password",
+                    credential,
+                    code=code,
+                    new=new,
+                    client=client,
+                    sign_in=command,
+                    protocol=protocol,
+                    secret=secret,
+                )
             except Rejected as refusal:
                 if refusal.code != Code.STALE_CREDENTIAL:
                     raise
@@ -191,8 +216,15 @@ class Logins:
         """Like `_proven`, for an HTTPS client, which sends its password with every request. Needs a barrier first."""
         return await self._proven(user, password, (password, ""), address, HTTPS)
 
-    async def _proven(self, user: str, password: str, secret: Secret, address: str, protocol: str = SFTP,
-                      other: OtherProtocol | None = None) -> int:
+    async def _proven(
+        self,
+        user: str,
+        password: str,
+        secret: Secret,
+        address: str,
+        protocol: str = SFTP,
+        other: OtherProtocol | None = None,
+    ) -> int:
         """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
         self.check_not_banned(user, address, protocol)
         repeat_delay_ms = self.failed.repeat_delay_ms(user, address, secret)
@@ -214,8 +246,9 @@ class Logins:
                 self.refused(user, address, reason, protocol, secret)
         return credential
 
-    async def _proven_locally(self, user: str, password: str, address: str, protocol: str, uses_cache: bool,
-                              recurring: Secret) -> tuple[int, str]:
+    async def _proven_locally(
+        self, user: str, password: str, address: str, protocol: str, uses_cache: bool, recurring: Secret
+    ) -> tuple[int, str]:
         """Returns the credential number, or 0 and the reason. The result for a `recurring` secret is kept briefly."""
         row = self._state.machine.users.get(user)
         known = row is not None and row.enabled
@@ -231,24 +264,39 @@ class Logins:
         """Whether the correct password alone would log this client in (verified_passwords.py)."""
         machine = self._state.machine
         return not (
-            self.codes.is_needed(user) or machine.totp.is_outstanding(user)
-            or denial_reason(machine, user, address, protocol) or (other is not None and other.objection(user)))
+            self.codes.is_needed(user)
+            or machine.totp.is_outstanding(user)
+            or denial_reason(machine, user, address, protocol)
+            or (other is not None and other.objection(user))
+        )
 
-    async def _matches(self, user: str, stored: str, password: str, address: str, protocol: str,
-                       recurring: Secret) -> bool:
+    async def _matches(
+        self, user: str, stored: str, password: str, address: str, protocol: str, recurring: Secret
+    ) -> bool:
         """Computes the slow hash, and returns whether it is the stored one."""
-        hashing = partial(self.queue.hash, address, verify, stored, password,
-                          on_turn=partial(self.check_not_banned, user, address, protocol))
+        hashing = partial(
+            self.queue.hash,
+            address,
+            verify,
+            stored,
+            password,
+            on_turn=partial(self.check_not_banned, user, address, protocol),
+        )
         inputs = (user, address.rpartition(":")[0], stored, password, *recurring)
         return await (self._recent.result(inputs, hashing) if recurring else hashing())
 
-    async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str,
-                                   uses_cache: bool) -> tuple[int, str]:
+    async def _proven_to_directory(
+        self, user: str, password: str, address: str, protocol: str, uses_cache: bool
+    ) -> tuple[int, str]:
         typed, row = password.encode("utf-8", "surrogatepass"), self._state.machine.users.get(user)
         cache = self._verified if uses_cache and row is not None and row.enabled else None
         vouched = await self.directories.authenticate(
-            user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address, cache,
-            on_turn=partial(self.check_not_banned, user, address, protocol))
+            user,
+            typed if len(typed) <= MAX_PASSWORD_BYTES else b"",
+            address,
+            cache,
+            on_turn=partial(self.check_not_banned, user, address, protocol),
+        )
         credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
         row = self._state.machine.users.get(user)
         if vouched.entry.is_proven and row is not None and row.enabled:
@@ -300,10 +348,20 @@ class Logins:
             raise Rejected(Code.PERMISSION, problem)
         return await self.directories.follow(user, vouched, may_add=True)
 
-    async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
-                    code: str | None = None, new: str | None = None, client: str = "",
-                    sign_in: Callable[[Login], Command] | None = None, protocol: str = "",
-                    secret: Secret = ()) -> dict[str, Any]:
+    async def login(
+        self,
+        user: str,
+        address: str,
+        method: str,
+        credential: int,
+        key: bytes | None = None,
+        code: str | None = None,
+        new: str | None = None,
+        client: str = "",
+        sign_in: Callable[[Login], Command] | None = None,
+        protocol: str = "",
+        secret: Secret = (),
+    ) -> dict[str, Any]:
         """Commits a login that was verified against `credential`.
 
         `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
@@ -402,8 +460,9 @@ class Logins:
         hashed = await self.queue.hash(address, hash_password, new)
         return int((await self._commit(address, PasswordChange(user, credential, hashed, address)))["credential"])
 
-    def refused(self, user: str, address: str, reason: str, protocol: str = SFTP, secret: Secret = (), *,
-                is_key: bool = False) -> None:
+    def refused(
+        self, user: str, address: str, reason: str, protocol: str = SFTP, secret: Secret = (), *, is_key: bool = False
+    ) -> None:
         """Counts a refused login of a user, and records it."""
         self.refused_count += 1
         meters.LOGINS_REFUSED.inc()
@@ -411,8 +470,9 @@ class Logins:
         is_repeated = self.failed.refused(account, address, reason, secret, is_key=is_key)
         self.record_refusal(user, address, reason, protocol, is_repeated=is_repeated)
 
-    def record_refusal(self, user: str, address: str, reason: str, protocol: str = SFTP, *,
-                       is_repeated: bool = False) -> None:
+    def record_refusal(
+        self, user: str, address: str, reason: str, protocol: str = SFTP, *, is_repeated: bool = False
+    ) -> None:
         """Records a refusal for the audit log. It is committed within about a second, or a minute if it is repeated."""
         counts, batcher = (self._repeated, self._repeats) if is_repeated else (self._refused, self._refusals)
         host = address.rsplit(":", 1)[0]
@@ -438,12 +498,17 @@ class Logins:
         refusals = tuple((*key[1:], count) for key, count in taken.items())
         try:
             await self._epoch.execute(
-                LoginRefused(self._member, refusals) if protocol == SFTP or self._epoch.level < WEB_ACCESS
-                else ProtocolLoginRefused(self._member, refusals, protocol))
+                LoginRefused(self._member, refusals)
+                if protocol == SFTP or self._epoch.level < WEB_ACCESS
+                else ProtocolLoginRefused(self._member, refusals, protocol)
+            )
         except OutcomeUnknown:
             # A retry under a new id could record them twice. A missing record is less misleading than a duplicate.
-            log.warning("%d refused logins may not be in the audit log: the outcome is unknown", sum(taken.values()),
-                        extra=fields(count=sum(taken.values())))
+            log.warning(
+                "%d refused logins may not be in the audit log: the outcome is unknown",
+                sum(taken.values()),
+                extra=fields(count=sum(taken.values())),
+            )
         except BaseException:
             for key, count in taken.items():
                 counts[key] = counts.get(key, 0) + count

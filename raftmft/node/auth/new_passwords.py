@@ -39,8 +39,9 @@ def password_requirements(options: Options, user: str) -> str:
     if length > 1:
         sentences.append(f"Use at least {length} characters.")
     if kinds > 1:
-        sentences.append(f"Use at least {kinds} of these: lowercase letters, uppercase letters, digits, other "
-                         "characters.")
+        sentences.append(
+            f"Use at least {kinds} of these: lowercase letters, uppercase letters, digits, other characters."
+        )
     if excludes_name(user, options.get(LENGTH_KEY), kinds):
         sentences.append("Do not include your user name.")
     return " ".join(sentences)

@@ -32,8 +32,9 @@ MAX_THREADS = 4
 class Flow:
     """The client secret is sealed as `secret_name`. A cookie that is sealed for one `purpose` opens for no other."""
 
-    def __init__(self, vault: Vault, cluster_key: Callable[[], bytes], secret_name: str, purpose: str,
-                 proxy: OptionalProxy) -> None:
+    def __init__(
+        self, vault: Vault, cluster_key: Callable[[], bytes], secret_name: str, purpose: str, proxy: OptionalProxy
+    ) -> None:
         self._vault, self._cluster_key, self._secret_name, self._purpose = vault, cluster_key, secret_name, purpose
         self._threads, self._proxy = trio.CapacityLimiter(MAX_THREADS), proxy
 
@@ -61,7 +62,8 @@ class Flow:
         """Reverses `seal`. Raises Rejected."""
         try:
             values: dict[str, Any] = json.loads(
-                unseal(self._cluster_key(), self._purpose + step, base64.b16decode(cookie)))
+                unseal(self._cluster_key(), self._purpose + step, base64.b16decode(cookie))
+            )
         except (ValueError, SealBroken):
             raise Rejected(Code.INVALID, "the sign-in was not started in this browser") from None
         if values["until_ms"] < now_ms():
@@ -77,5 +79,7 @@ class Flow:
         with trio.move_on_after(STEP_LIMIT_S):
             return await trio.to_thread.run_sync(
                 lambda: getattr(import_module("raftmft.node.auth.oidc_provider"), step)(provider, secret, *args),
-                limiter=self._threads, abandon_on_cancel=True)
+                limiter=self._threads,
+                abandon_on_cancel=True,
+            )
         raise Rejected(Code.INVALID, f"identity provider: no answer within {STEP_LIMIT_S} s; try again")

@@ -46,8 +46,9 @@ def begin(provider: Provider, secret: str, redirect_uri: str, proxy: OptionalPro
         return {**app.create_authorization_url(redirect_uri), "redirect_uri": redirect_uri}
 
 
-def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str,
-           proxy: OptionalProxy = NO_PROXY) -> dict[str, Any]:
+def finish(
+    provider: Provider, secret: str, begun: dict[str, Any], code: str, proxy: OptionalProxy = NO_PROXY
+) -> dict[str, Any]:
     """Returns the claims of the ID token, after verifying its signature, issuer, audience, time and nonce.
 
     If the token lacks the claim that grants roles, the claims come from the userinfo endpoint. Raises Rejected.
@@ -63,8 +64,11 @@ def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str,
         try:
             userinfo = _userinfo(app, token["access_token"], claims)
         except _FAILURES as error:
-            raise Rejected(Code.INVALID, f"the ID token has no claim {provider.claim}, and the userinfo request failed "
-                           f"({clipped(str(error), 110)}); check the provider, or add the claim to the token") from None
+            raise Rejected(
+                Code.INVALID,
+                f"the ID token has no claim {provider.claim}, and the userinfo request failed "
+                f"({clipped(str(error), 110)}); check the provider, or add the claim to the token",
+            ) from None
         if is_unverified(claims):
             userinfo["email_verified"] = False
         return userinfo | {name: claims[name] for name in NAME_CLAIMS if claims.get(name)}
@@ -83,10 +87,19 @@ def _userinfo(app: _App, access_token: str, id_claims: dict[str, Any]) -> dict[s
 @contextmanager
 def _asking(provider: Provider, secret: str, proxy: OptionalProxy) -> Iterator[_App]:
     issuer = provider.issuer.rstrip("/")
-    app = _App(FrameworkIntegration("oidc"), client_id=provider.client_id, client_secret=secret or None,
-               server_metadata_url=f"{issuer}/.well-known/openid-configuration", client_kwargs={
-                   "scope": provider.scope, "code_challenge_method": "S256", "default_timeout": ANSWER_LIMIT_S,
-                   "verify": ssl.get_default_verify_paths().cafile or True, "host_proxy": proxy})
+    app = _App(
+        FrameworkIntegration("oidc"),
+        client_id=provider.client_id,
+        client_secret=secret or None,
+        server_metadata_url=f"{issuer}/.well-known/openid-configuration",
+        client_kwargs={
+            "scope": provider.scope,
+            "code_challenge_method": "S256",
+            "default_timeout": ANSWER_LIMIT_S,
+            "verify": ssl.get_default_verify_paths().cafile or True,
+            "host_proxy": proxy,
+        },
+    )
     try:
         about = app.load_server_metadata()
         about.pop("host_proxy", None)  # Authlib also passes the metadata to each session

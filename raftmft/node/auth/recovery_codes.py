@@ -15,6 +15,7 @@ _LOOKALIKES = str.maketrans("oil", "011")
 
 def new_codes() -> tuple[list[str], tuple[str, ...]]:
     """Returns a set of codes to show, and their hashes to store."""
+
     def group() -> str:
         return "".join(secrets.choice(ALPHABET) for _ in range(GROUP_CHARS))
 

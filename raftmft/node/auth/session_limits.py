@@ -37,8 +37,17 @@ MAX_IDLE_ENDED = 64
 class SessionLimitWaiter:
     """Checks that the sessions that block a login are alive."""
 
-    def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
-                 origins: Origins, is_dead: Callable[[str], bool], is_failing: Callable[[str], bool]) -> None:
+    def __init__(
+        self,
+        me: str,
+        machine: Machine,
+        links: PeerLinks,
+        epoch: Epoch,
+        workers: Workers,
+        origins: Origins,
+        is_dead: Callable[[str], bool],
+        is_failing: Callable[[str], bool],
+    ) -> None:
         self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
         self._workers, self._origins, self._is_dead = workers, origins, is_dead
         self._is_failing = is_failing
@@ -55,8 +64,11 @@ class SessionLimitWaiter:
             async with self._waiting:
                 while member := min(reached_limit(user)[1] - alive, default=""):
                     pooled = self._machine.sessions.pooled_under_limit(user, login, member, MAX_IDLE_ENDED)
-                    if await (self._make_space(pooled) if member == self._me
-                              else self._ask(member, relays=True, pooled=pooled)) and not self._is_failing(member):
+                    if await (
+                        self._make_space(pooled)
+                        if member == self._me
+                        else self._ask(member, relays=True, pooled=pooled)
+                    ) and not self._is_failing(member):
                         alive.add(member)
                     else:
                         await trio.sleep(LOOK_EVERY_S)

@@ -73,6 +73,9 @@ def is_within_hours(text: str, minute: int) -> bool:
     try:
         return hours.hold(datetime.fromtimestamp(60 * minute, ZoneInfo(hours.zone)))
     except (KeyError, ValueError, OSError):
-        log.error("this host does not know the time zone %s, so users with login hours in that zone are refused; "
-                  "update tzdata", hours.zone)
+        log.error(
+            "this host does not know the time zone %s, so users with login hours in that zone are refused; "
+            "update tzdata",
+            hours.zone,
+        )
         return False

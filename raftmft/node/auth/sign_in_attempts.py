@@ -34,8 +34,9 @@ class Attempts:
         return self.from_address(address_text(*call.request.client or ("127.0.0.1", 0)), name, actor_of, secret)
 
     @contextmanager
-    def from_address(self, address: str, name: str = "", called: Callable[[str], str] = str,
-                     secret: tuple[object, ...] = ()) -> Iterator[str]:
+    def from_address(
+        self, address: str, name: str = "", called: Callable[[str], str] = str, secret: tuple[object, ...] = ()
+    ) -> Iterator[str]:
         """Wraps one sign-in attempt and yields the caller's address. Raises Rejected if there were too many attempts.
 
         The attempt counts as a failure from the start, so that concurrent attempts gain nothing. It is forgiven if it

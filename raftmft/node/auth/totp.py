@@ -115,8 +115,7 @@ class Codes:
 
 
 def step_of(seed: bytes, code: str, now: int) -> int:
-    """Returns the latest step near `now` that has this code, or 0. It computes all steps, so that its time is constant.
-    """
+    """Returns the latest step near `now` that has this code, or 0. It computes all steps, so that its time is constant."""
     totp = TOTP(seed, DIGITS, SHA1(), STEP_MS // 1000, enforce_key_length=False)
     found = 0
     for step in range(max(1, now - EARLY_LATE_STEPS), now + EARLY_LATE_STEPS + 1):
@@ -135,8 +134,9 @@ def seed_of(secret: str) -> bytes:
     except (binascii.Error, ValueError):
         raise BadRequest("a seed for one-time codes must be base32: the letters A to Z and digits 2 to 7") from None
     if not LEAST_SEED_BYTES <= len(seed) <= MAX_SEED_BYTES:
-        raise BadRequest(f"a seed for one-time codes must have {LEAST_SEED_BYTES} to {MAX_SEED_BYTES} bytes, not "
-                         f"{len(seed)}")
+        raise BadRequest(
+            f"a seed for one-time codes must have {LEAST_SEED_BYTES} to {MAX_SEED_BYTES} bytes, not {len(seed)}"
+        )
     return seed
 
 
@@ -147,11 +147,17 @@ def _secret_of(uri: str) -> str:
     except ValueError:
         raise BadRequest("the otpauth:// URI is malformed; copy it again, or give only its secret") from None
     given = {name.lower(): value for name, value in parse_qsl(parts.query)}
-    kind = (parts.netloc.lower(), given.get("algorithm", "SHA1").upper().replace("-", ""), given.get("digits", "6"),
-            given.get("period", "30"))
+    kind = (
+        parts.netloc.lower(),
+        given.get("algorithm", "SHA1").upper().replace("-", ""),
+        given.get("digits", "6"),
+        given.get("period", "30"),
+    )
     if kind != ("totp", "SHA1", str(DIGITS), str(STEP_MS // 1000)):
-        raise BadRequest(f"the otpauth:// URI has unsupported parameters; it must specify totp with SHA1, {DIGITS} "
-                         f"digits and a period of {STEP_MS // 1000}")
+        raise BadRequest(
+            f"the otpauth:// URI has unsupported parameters; it must specify totp with SHA1, {DIGITS} "
+            f"digits and a period of {STEP_MS // 1000}"
+        )
     return given.get("secret", "")
 
 
@@ -163,8 +169,10 @@ def issuer_of(machine: Machine) -> str:
 
 def uri(issuer: str, user: str, secret: str) -> str:
     """Returns the otpauth:// URI for authenticator apps. Only the colon between the two names is not escaped."""
-    given = urlencode({"secret": secret, "issuer": issuer, "algorithm": "SHA1", "digits": DIGITS,
-                       "period": STEP_MS // 1000}, quote_via=quote)
+    given = urlencode(
+        {"secret": secret, "issuer": issuer, "algorithm": "SHA1", "digits": DIGITS, "period": STEP_MS // 1000},
+        quote_via=quote,
+    )
     return f"otpauth://totp/{quote(issuer, safe='')}:{quote(user, safe='')}?{given}"
 
 

@@ -79,11 +79,24 @@ class Chunks:
     must currently store a chunk (ClusterView.write_quorum). `disk_bytes` returns the cluster's total and free capacity.
     """
 
-    def __init__(self, me: str, storage: SegmentStore, replicator: Replicator, fetcher: Fetcher, repairer: Repairer,
-                 members: Callable[[], placement.Members], replicas: Callable[[], int],
-                 coverage: Coverage, write_quorum: Callable[[], int], deduplicator: Deduplicator, in_use: InUse,
-                 outgoing: OutgoingCopies, disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0),
-                 presence: Presence | None = None, extra: ExtraCopies | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        storage: SegmentStore,
+        replicator: Replicator,
+        fetcher: Fetcher,
+        repairer: Repairer,
+        members: Callable[[], placement.Members],
+        replicas: Callable[[], int],
+        coverage: Coverage,
+        write_quorum: Callable[[], int],
+        deduplicator: Deduplicator,
+        in_use: InUse,
+        outgoing: OutgoingCopies,
+        disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0),
+        presence: Presence | None = None,
+        extra: ExtraCopies | None = None,
+    ) -> None:
         self._extra = extra or ExtraCopies()
         self._presence, self._outgoing = presence, outgoing
         self._write_quorum, self._deduplicator, self.in_use = write_quorum, deduplicator, in_use
@@ -98,8 +111,9 @@ class Chunks:
         self._fetcher.expect(ids)
         return list(map(self._storage.find, ids))
 
-    def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY, *,
-              has_old_rest: bool = False) -> None:
+    def begin(
+        self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY, *, has_old_rest: bool = False
+    ) -> None:
         """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
         under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
@@ -208,8 +222,14 @@ class Chunks:
                 self._storage.index.add(chunk_id, location)
                 await self._replicator.replicate(chunk, owners, need)
         except ChunkCorrupt as error:
-            log.error("chunk %s of an upload is damaged at %s:%d: %s", chunk_id.hex()[:16], location.segment,
-                      location.offset, error, extra=fields(chunk=chunk_id, file=location.segment))
+            log.error(
+                "chunk %s of an upload is damaged at %s:%d: %s",
+                chunk_id.hex()[:16],
+                location.segment,
+                location.offset,
+                error,
+                extra=fields(chunk=chunk_id, file=location.segment),
+            )
             self._storage.drop(chunk_id, location)
             raise
 
@@ -231,7 +251,8 @@ class Chunks:
         upload, owners = self._reported_for_others(worker, request, request.length)
         with self._copying(upload, own=0) as need:
             await self._replicator.replicate(
-                WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length), owners, need)
+                WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length), owners, need
+            )
         return True
 
     @handles
@@ -241,8 +262,9 @@ class Chunks:
         with self._copying(upload, own=0) as need:
             await self._replicator.put(request.id, lambda: request.data, owners, need)
 
-    def _reported_for_others(self, worker: Worker, request: PutHeldChunk | PassChunk,
-                             length: int) -> tuple[Upload, Sequence[str]]:
+    def _reported_for_others(
+        self, worker: Worker, request: PutHeldChunk | PassChunk, length: int
+    ) -> tuple[Upload, Sequence[str]]:
         """Like `_reported`, for a chunk without a local copy. Returns the upload and the members to store it."""
         if not 0 < length <= MAX_STORED:
             raise ValueError("the chunk is empty or too large")
@@ -253,12 +275,12 @@ class Chunks:
 
     def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
         """Returns those of `members` that should store the chunk."""
-        return placement.owners(chunk_id, members,
-                                len(members) if is_index else min(self._replicas(), len(members)))
+        return placement.owners(chunk_id, members, len(members) if is_index else min(self._replicas(), len(members)))
 
     @contextmanager
     def _copying(self, upload: Upload, *, own: int) -> Iterator[Callable[[], int]]:
         """Yields a function that returns how many copies are needed besides `own`. An error fails the upload."""
+
         def need() -> int:
             return self._extra.needed(self._quorum(upload), own, began, None if upload.ended else upload) - own
 
@@ -346,9 +368,13 @@ class Chunks:
         chunk_id = _id(request.id)
         location = self._storage.find(chunk_id)
         if location is not None and (location.segment, location.offset) == (request.segment, request.offset):
-            log.error("chunk %s at %s:%d is damaged; fetching it from another member",
-                      chunk_id.hex()[:16], location.segment, location.offset,
-                      extra=fields(chunk=chunk_id, file=location.segment))
+            log.error(
+                "chunk %s at %s:%d is damaged; fetching it from another member",
+                chunk_id.hex()[:16],
+                location.segment,
+                location.offset,
+                extra=fields(chunk=chunk_id, file=location.segment),
+            )
             self._storage.forget(chunk_id, location)
             self._repairer.damaged(chunk_id)
 

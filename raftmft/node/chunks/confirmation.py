@@ -45,9 +45,16 @@ class Confirmation:
     - `ensure(ids)` returns when the chunks are durable on a write quorum, or raises RaftmftError.
     """
 
-    def __init__(self, me: str, logged: LoggedChunks, applied: Callable[[], int], placed: Callable[[], Placed],
-                 markers: Callable[[int], Awaitable[Mapping[str, int]]], takers: Callable[[bytes], Sequence[str]],
-                 ensure: Callable[[list[bytes]], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        logged: LoggedChunks,
+        applied: Callable[[], int],
+        placed: Callable[[], Placed],
+        markers: Callable[[int], Awaitable[Mapping[str, int]]],
+        takers: Callable[[bytes], Sequence[str]],
+        ensure: Callable[[list[bytes]], Awaitable[None]],
+    ) -> None:
         self._me, self._logged, self._applied, self._placed = me, logged, applied, placed
         self._markers, self._takers, self._ensure = markers, takers, ensure
         self._last_error = ""
@@ -63,8 +70,12 @@ class Confirmation:
                 note_error(error)
                 if str(error) != self._last_error:
                     count = len(self._logged.unconfirmed)
-                    log.warning("the Raft log cannot be compacted yet, because it has the only copies of up to %s: %s",
-                                counted(count, "small file"), error, extra=fields(count=count))
+                    log.warning(
+                        "the Raft log cannot be compacted yet, because it has the only copies of up to %s: %s",
+                        counted(count, "small file"),
+                        error,
+                        extra=fields(count=count),
+                    )
                 self._last_error = str(error)
             horizon = self._applied()
             note_run()

@@ -41,8 +41,17 @@ ANNOUNCED_CHUNKS = 64
 class Contents:
     """Reads and stores content. `secrets` returns the content encryption keys, with the newest last."""
 
-    def __init__(self, me: str, machine: Machine, epoch: Epoch, fetcher: Fetcher, coverage: Coverage, in_use: InUse,
-                 secrets: Callable[[], Sequence[bytes]], presence: Presence) -> None:
+    def __init__(
+        self,
+        me: str,
+        machine: Machine,
+        epoch: Epoch,
+        fetcher: Fetcher,
+        coverage: Coverage,
+        in_use: InUse,
+        secrets: Callable[[], Sequence[bytes]],
+        presence: Presence,
+    ) -> None:
         self._me, self._machine, self._epoch, self._fetcher = me, machine, epoch, fetcher
         self._coverage, self._in_use, self._secrets = coverage, in_use, secrets
         self.require = presence.require
@@ -67,8 +76,14 @@ class Contents:
         if left:
             raise RaftmftError("this file has too few chunks: its manifest is damaged")
 
-    async def store(self, content: AsyncIterator[bytes], commit: Callable[[Manifest, str, int], Awaitable[T]], *,
-                    encrypts: bool = True, is_pack: bool = False) -> T:
+    async def store(
+        self,
+        content: AsyncIterator[bytes],
+        commit: Callable[[Manifest, str, int], Awaitable[T]],
+        *,
+        encrypts: bool = True,
+        is_pack: bool = False,
+    ) -> T:
         """Stores `content` on a write quorum, and returns the result of `commit(manifest, digest, placement)`.
 
         `commit` is called again if it raises Rejected(STALE_PLACEMENT). Raises RaftmftError. After a failure or
@@ -100,8 +115,9 @@ class Contents:
             self._in_use.doubt(used)
             raise
 
-    async def _put_all(self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys,
-                       is_pack: bool) -> tuple[Manifest, str]:
+    async def _put_all(
+        self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys, is_pack: bool
+    ) -> tuple[Manifest, str]:
         room, digest, size, ids = memoryview(bytearray(MAX_STORED)), blake3(), 0, []
 
         def encrypted(plain: bytes) -> bytes:

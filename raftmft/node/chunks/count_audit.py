@@ -52,8 +52,14 @@ class Report:
 class CountAudit:
     """Runs an audit every `days()` days and on request. `publish(problem)` shares the result with other members."""
 
-    def __init__(self, counts: ReferenceCounts, report_path: Path, recount_path: Path, days: Callable[[], int],
-                 publish: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        counts: ReferenceCounts,
+        report_path: Path,
+        recount_path: Path,
+        days: Callable[[], int],
+        publish: Callable[[str], None],
+    ) -> None:
         self._counts, self._days, self._publish = counts, days, publish
         self._report_path, self._recount_path = report_path, str(recount_path)
         self._wake, self._scope, self._saving = trio.Event(), trio.CancelScope(), trio.Lock()
@@ -163,8 +169,10 @@ class CountAudit:
     def _finish(self, disagreements: int) -> None:
         problem = ""
         if disagreements:
-            problem = (f"the reference counts are wrong in {counted(disagreements, 'range')} of chunks, and are no "
-                       "longer used; run raftmft file list --damaged, then raftmft gc rebuild")
+            problem = (
+                f"the reference counts are wrong in {counted(disagreements, 'range')} of chunks, and are no "
+                "longer used; run raftmft file list --damaged, then raftmft gc rebuild"
+            )
             log.error("%s", problem, extra=fields(count=disagreements))
         else:
             log.info("the audit has confirmed the reference counts")
@@ -189,8 +197,9 @@ class CountAudit:
             if (report := self.report) == self._saved:
                 return
             try:
-                await trio.to_thread.run_sync(write_file, self._report_path,
-                                              jsonfile.render(KIND, FORMAT, asdict(report)))
+                await trio.to_thread.run_sync(
+                    write_file, self._report_path, jsonfile.render(KIND, FORMAT, asdict(report))
+                )
                 self._saved = report
             except (OSError, RaftmftError) as error:
                 log.error("cannot record the audit of the reference counts: %s", error)

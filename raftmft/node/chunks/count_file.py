@@ -65,15 +65,22 @@ class CountFile(Tally):
         "CREATE INDEX queue_in_order ON queue (spared, since_ms)",
         "CREATE TABLE queue_length AS SELECT 0 AS length",
         "CREATE TRIGGER queued AFTER INSERT ON queue BEGIN UPDATE queue_length SET length = length + 1; END",
-        "CREATE TRIGGER dequeued AFTER DELETE ON queue BEGIN UPDATE queue_length SET length = length - 1; END")
+        "CREATE TRIGGER dequeued AFTER DELETE ON queue BEGIN UPDATE queue_length SET length = length - 1; END",
+    )
 
     # --- counts ----------------------------------------------------------------------------------
     def split(self, ids: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Returns the chunks that are proven to be unreferenced, and the others."""
         keys = keys_in(b"".join(ids))
-        absent = set(json.loads(self._value(
-            "SELECT json_group_array(value) FROM json_each(?) "
-            "WHERE NOT EXISTS (SELECT 1 FROM counts c WHERE c.key = value AND count > 0)", json.dumps(keys))))
+        absent = set(
+            json.loads(
+                self._value(
+                    "SELECT json_group_array(value) FROM json_each(?) "
+                    "WHERE NOT EXISTS (SELECT 1 FROM counts c WHERE c.key = value AND count > 0)",
+                    json.dumps(keys),
+                )
+            )
+        )
         if absent:
             self._prove_absent(absent)
         pairs = list(zip(ids, keys, strict=True))
@@ -82,21 +89,33 @@ class CountFile(Tally):
     def look_up(self, ids: Sequence[bytes]) -> dict[bytes, Referenced]:
         """Describes those of the chunks that are referenced."""
         ids = self.split(ids)[1]
-        rows = json.loads(self._value(
-            "SELECT json_group_array(json_array(j.key, (SELECT count(*) FROM counts c WHERE c.key = value), "
-            f"substr(?, j.key * {ID_SIZE} + 1, {ID_SIZE}) IN (SELECT id FROM index_chunks), "
-            "(SELECT max(position) FROM counts c WHERE c.key = value))) FROM json_each(?) j",
-            joined := b"".join(ids), json.dumps(keys_in(joined))))
+        rows = json.loads(
+            self._value(
+                "SELECT json_group_array(json_array(j.key, (SELECT count(*) FROM counts c WHERE c.key = value), "
+                f"substr(?, j.key * {ID_SIZE} + 1, {ID_SIZE}) IN (SELECT id FROM index_chunks), "
+                "(SELECT max(position) FROM counts c WHERE c.key = value))) FROM json_each(?) j",
+                joined := b"".join(ids),
+                json.dumps(keys_in(joined)),
+            )
+        )
         return {ids[at]: Referenced(homes, is_index == 1, position) for at, homes, is_index, position in rows}
 
     def wrong_buckets(self, parts: range) -> int:
         """Returns the number of buckets in these parts whose counts do not add up to their sums."""
-        return sum(self._value(
-            f"SELECT count(*) FROM (SELECT 1 FROM (SELECT key >> {BUCKET} AS prefix, count * {WEIGHT} AS total "
-            "FROM counts WHERE key BETWEEN ? AND ? UNION ALL "
-            "SELECT prefix, -total FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?) "
-            "GROUP BY prefix HAVING sum(total) != 0)",
-            part << PART, (part + 1 << PART) - 1, BUCKET, part * FAN_OUT, (part + 1) * FAN_OUT - 1) for part in parts)
+        return sum(
+            self._value(
+                f"SELECT count(*) FROM (SELECT 1 FROM (SELECT key >> {BUCKET} AS prefix, count * {WEIGHT} AS total "
+                "FROM counts WHERE key BETWEEN ? AND ? UNION ALL "
+                "SELECT prefix, -total FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?) "
+                "GROUP BY prefix HAVING sum(total) != 0)",
+                part << PART,
+                (part + 1 << PART) - 1,
+                BUCKET,
+                part * FAN_OUT,
+                (part + 1) * FAN_OUT - 1,
+            )
+            for part in parts
+        )
 
     def _prove_absent(self, keys: set[int]) -> None:
         sums = self._verified_sums(PART, PARTS.start, self.progress.total)
@@ -106,10 +125,14 @@ class CountFile(Tally):
         for part in {key >> PART for key in keys}:
             buckets |= self._verified_sums(BUCKET, part * FAN_OUT, sums.get(part, 0))
         # The chunk's own rows are left out, so the sum is also wrong if it has one that the lookup has missed.
-        totals = json.loads(self._value(
-            f"SELECT json_group_array(json_array(value, (SELECT coalesce(sum(count * {WEIGHT}), 0) FROM counts "
-            f"WHERE key BETWEEN value >> {BUCKET} << {BUCKET} AND value | {(1 << BUCKET) - 1} AND key != value "
-            "AND count > 0))) FROM json_each(?)", json.dumps(sorted(keys))))
+        totals = json.loads(
+            self._value(
+                f"SELECT json_group_array(json_array(value, (SELECT coalesce(sum(count * {WEIGHT}), 0) FROM counts "
+                f"WHERE key BETWEEN value >> {BUCKET} << {BUCKET} AND value | {(1 << BUCKET) - 1} AND key != value "
+                "AND count > 0))) FROM json_each(?)",
+                json.dumps(sorted(keys)),
+            )
+        )
         if any([total != buckets.get(key >> BUCKET, 0) for key, total in totals]):
             raise InvalidContent("reference counts do not match their checksum")
 
@@ -124,21 +147,34 @@ class CountFile(Tally):
         self._db.execute(
             "INSERT INTO counts SELECT key, owner, sum(delta), max(position * (delta > 0)) FROM staged "
             "WHERE (part, number) <= (?, ?) GROUP BY 1, 2 HAVING sum(delta) != 0 ON CONFLICT (key, owner) "
-            "DO UPDATE SET count = count + excluded.count, position = max(position, excluded.position)", end)
+            "DO UPDATE SET count = count + excluded.count, position = max(position, excluded.position)",
+            end,
+        )
 
     # --- files for deduplication (home_index.py) -------------------------------------------------
     def large_files(self, owner: int, before: tuple[int, int], limit: int) -> list[tuple[int, int]]:
         """Returns (position, inode) for the owner's files of at least LEAST_OFFERED bytes, descending from `before`."""
-        return self._db.execute("SELECT position, file FROM large_files WHERE owner = ? AND (position, file) < (?, ?) "
-                                "ORDER BY position DESC, file DESC LIMIT ?", (owner, *before, limit)).fetchall()
+        return self._db.execute(
+            "SELECT position, file FROM large_files WHERE owner = ? AND (position, file) < (?, ?) "
+            "ORDER BY position DESC, file DESC LIMIT ?",
+            (owner, *before, limit),
+        ).fetchall()
 
     def _stage_changes(self, changes: Sequence[Change]) -> None:
         super()._stage_changes(changes)
         self._db.execute(
             f"INSERT INTO large_files SELECT {FOUR_VALUES} FROM json_each(?) WHERE 1 ON CONFLICT (file, owner) "
             "DO UPDATE SET count = count + excluded.count, position = max(position, excluded.position)",
-            (json.dumps([(file, owner, delta, position) for delta, owner, position, file, size, *_ in changes
-                         if file and size >= LEAST_OFFERED]),))
+            (
+                json.dumps(
+                    [
+                        (file, owner, delta, position)
+                        for delta, owner, position, file, size, *_ in changes
+                        if file and size >= LEAST_OFFERED
+                    ]
+                ),
+            ),
+        )
 
     # --- the queue -------------------------------------------------------------------------------
     def enqueue(self, ids: Sequence[bytes]) -> None:
@@ -159,9 +195,16 @@ class CountFile(Tally):
         """Returns the next entries, which stay in the queue."""
         ids: list[bytes] = []
         for condition, limit in (("spared = 0", MAX_TAKEN), ("spared > 0", MAX_RETRIED)):
-            ids += split_ids(bytes.fromhex(self._value(
-                f"SELECT group_concat(hex(id), '') FROM (SELECT id FROM queue WHERE {condition} "
-                "ORDER BY spared, since_ms LIMIT ?)", limit) or ""))
+            ids += split_ids(
+                bytes.fromhex(
+                    self._value(
+                        f"SELECT group_concat(hex(id), '') FROM (SELECT id FROM queue WHERE {condition} "
+                        "ORDER BY spared, since_ms LIMIT ?)",
+                        limit,
+                    )
+                    or ""
+                )
+            )
         return Taken(self.progress.cursor.seq, *self.split(ids))
 
     def finish(self, taken: Taken, spared: set[bytes]) -> None:
@@ -169,19 +212,29 @@ class CountFile(Tally):
         done = [one for one in taken.unreferenced + taken.referenced if one not in spared]
         with self._transaction():
             turn = (self._value("SELECT max(spared) FROM queue") or 0) + 1
-            self._for_ids(f"UPDATE queue SET spared = ?4 WHERE id IN ({_EACH_ID}) AND seq <= ?3",
-                          b"".join(spared), taken.seq, turn)
+            self._for_ids(
+                f"UPDATE queue SET spared = ?4 WHERE id IN ({_EACH_ID}) AND seq <= ?3",
+                b"".join(spared),
+                taken.seq,
+                turn,
+            )
             self._for_ids(f"DELETE FROM queue WHERE id IN ({_EACH_ID}) AND seq <= ?3", b"".join(done), taken.seq)
 
     def queue_size(self) -> QueueSize:
         """Measures the queue without reading it."""
-        return QueueSize(int(self._value("SELECT length FROM queue_length")),
-                         int(self._value("SELECT min(since_ms) FROM queue WHERE spared = 0") or 0))
+        return QueueSize(
+            int(self._value("SELECT length FROM queue_length")),
+            int(self._value("SELECT min(since_ms) FROM queue WHERE spared = 0") or 0),
+        )
 
     def _released(self, ids: bytes) -> None:
-        self._for_ids(f"INSERT INTO queue SELECT id, ?3, 0, ?4 FROM ({_EACH_ID}) WHERE 1 ON CONFLICT (id) DO UPDATE "
-                      "SET seq = ?3, spared = 0, since_ms = CASE spared WHEN 0 THEN since_ms ELSE ?4 END",
-                      ids, self.progress.cursor.seq, now_ms())
+        self._for_ids(
+            f"INSERT INTO queue SELECT id, ?3, 0, ?4 FROM ({_EACH_ID}) WHERE 1 ON CONFLICT (id) DO UPDATE "
+            "SET seq = ?3, spared = 0, since_ms = CASE spared WHEN 0 THEN since_ms ELSE ?4 END",
+            ids,
+            self.progress.cursor.seq,
+            now_ms(),
+        )
 
     @contextmanager
     def _synced_transaction(self) -> Iterator[None]:

@@ -42,10 +42,20 @@ class Coverage:
     both belong. `write_quorum` is the same as in Chunks.
     """
 
-    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, fetcher: Fetcher, replicator: Replicator,
-                 storing: Callable[[], placement.Members], replicas: Callable[[], int],
-                 epoch: Callable[[], int], write_quorum: Callable[[], int], extra: ExtraCopies | None = None,
-                 reserve: ReserveCopies | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        local_chunks: LocalChunks,
+        fetcher: Fetcher,
+        replicator: Replicator,
+        storing: Callable[[], placement.Members],
+        replicas: Callable[[], int],
+        epoch: Callable[[], int],
+        write_quorum: Callable[[], int],
+        extra: ExtraCopies | None = None,
+        reserve: ReserveCopies | None = None,
+    ) -> None:
         self._extra, self._reserve = extra or ExtraCopies(), reserve
         self._write_quorum = write_quorum
         self._me, self._links, self._local_chunks = me, links, local_chunks
@@ -88,8 +98,12 @@ class Coverage:
                 await self._local_chunks.put(chunk_id, data)
                 own = 1
         began = trio.current_time()
-        await self._replicator.put(chunk_id, lambda: data, owners, lambda: self._extra.needed(
-            min(self._write_quorum(), placement.write_quorum(replicas)), own, began) - own)
+        await self._replicator.put(
+            chunk_id,
+            lambda: data,
+            owners,
+            lambda: self._extra.needed(min(self._write_quorum(), placement.write_quorum(replicas)), own, began) - own,
+        )
 
     async def put_pack(self, chunk_id: bytes, data: bytes) -> None:
         """Like `put`, for a pack of audit records, which may use its owners' disk reserve."""
@@ -107,8 +121,7 @@ class Coverage:
         stored = await self._reserve.put(data, owners) if self._reserve else 0
         return stored >= max(1, min(self._write_quorum(), placement.write_quorum(replicas)))
 
-    async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int,
-                          replicas: int) -> None:
+    async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int, replicas: int) -> None:
         owners: dict[bytes, tuple[str, ...]] = {}
         asked: dict[str, list[bytes]] = {}
         holders: dict[bytes, set[str]] = {}
@@ -134,8 +147,14 @@ class Coverage:
         if failures:
             raise failures[0]
 
-    async def _copy(self, chunk_id: bytes, owners: tuple[str, ...], quorum: int, limit: trio.CapacityLimiter,
-                    failures: list[RaftmftError]) -> None:
+    async def _copy(
+        self,
+        chunk_id: bytes,
+        owners: tuple[str, ...],
+        quorum: int,
+        limit: trio.CapacityLimiter,
+        failures: list[RaftmftError],
+    ) -> None:
         try:
             data = await self._fetcher.read(chunk_id)
             need = quorum
@@ -152,8 +171,11 @@ class Coverage:
     async def _ask(self, member: str, ids: list[bytes], holders: dict[bytes, set[str]]) -> None:
         for some in _batches(ids):
             try:
-                held = (await self._durable(some) if member == self._me else await self._links.request(
-                    member, OPERATION, {"ids": some}, timeout_s=ASK_LIMIT_S))
+                held = (
+                    await self._durable(some)
+                    if member == self._me
+                    else await self._links.request(member, OPERATION, {"ids": some}, timeout_s=ASK_LIMIT_S)
+                )
             except RaftmftError:
                 return  # the member counts as having no copies, and a stand-in may be used
             if isinstance(held, list) and len(held) == len(some):

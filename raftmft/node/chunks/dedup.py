@@ -40,8 +40,15 @@ class Deduplicator:
     `run` must be running for homes to be indexed. `read_index` returns the content of an index chunk.
     """
 
-    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, read_index: ReadIndex,
-                 state: ReplicatedState, references: ReferenceCounts | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        local_chunks: LocalChunks,
+        read_index: ReadIndex,
+        state: ReplicatedState,
+        references: ReferenceCounts | None = None,
+    ) -> None:
         self._me, self._links, self._local_chunks, self._state = me, links, local_chunks, state
         self._homes = HomeIndex(lambda: state.machine.references, state.machine.path, read_index, references)
         self.run = self._homes.run
@@ -74,6 +81,7 @@ class Deduplicator:
             return False
         held: set[str] = set()
         async with trio.open_nursery() as nursery:
+
             async def ask(member: str) -> None:
                 if await self._is_stored(member, chunk_id):
                     held.add(member)
@@ -87,8 +95,11 @@ class Deduplicator:
 
     async def _is_stored(self, member: str, chunk_id: bytes) -> bool:
         try:
-            answer = (await self.touch([chunk_id]) if member == self._me else await self._links.request(
-                member, OPERATION, {"ids": [chunk_id]}, timeout_s=ASK_LIMIT_S))
+            answer = (
+                await self.touch([chunk_id])
+                if member == self._me
+                else await self._links.request(member, OPERATION, {"ids": [chunk_id]}, timeout_s=ASK_LIMIT_S)
+            )
         except RaftmftError:
             return False
         return answer == [True]

@@ -25,8 +25,13 @@ REPORTED_S = 10.0
 class ExtraCopies:
     """`goal()` returns the copies that a new chunk should have. `can_take(member)` is whether one can store it now."""
 
-    def __init__(self, me: str = "", goal: Callable[[], int] = lambda: 0, storing: Callable[[], Members] = tuple,
-                 can_take: Callable[[str], bool] = lambda _: True) -> None:
+    def __init__(
+        self,
+        me: str = "",
+        goal: Callable[[], int] = lambda: 0,
+        storing: Callable[[], Members] = tuple,
+        can_take: Callable[[str], bool] = lambda _: True,
+    ) -> None:
         self._me, self._goal, self._storing, self._can_take = me, goal, storing, can_take
         self._short_uploads: set[object] = set()
         self._short_until = -math.inf

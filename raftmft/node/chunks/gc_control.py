@@ -29,8 +29,11 @@ class GcControl:
     def numbers(self) -> dict[str, float]:
         """Returns this member's metrics."""
         length, oldest_ms = self._counts.queue
-        return {"deletion_queue_length": length, "gc_disagreements": self._audit.report.disagreements,
-                "deletion_queue_age_seconds": max(0, now_ms() - oldest_ms) // 1000 if oldest_ms else 0}
+        return {
+            "deletion_queue_length": length,
+            "gc_disagreements": self._audit.report.disagreements,
+            "deletion_queue_age_seconds": max(0, now_ms() - oldest_ms) // 1000 if oldest_ms else 0,
+        }
 
     async def ask(self, action: str, members: Collection[str]) -> dict[str, Any]:
         """Performs the action on these members. Returns the status of each, or the text of its error."""
@@ -52,7 +55,13 @@ class GcControl:
             state, waiting = "paused", "the restored cluster is paused; see raftmft status"
         elif waiting := waiting or (audit.last_error if audit.report.is_wanted else ""):
             state = "waiting"
-        return {"state": state, "queued": numbers["deletion_queue_length"], "counted": counted,
-                "queue_age_s": numbers["deletion_queue_age_seconds"], "deleted_bytes": self._sweeper.dropped_bytes,
-                "audited_ms": audit.report.audited_ms, "disagreements": audit.report.disagreements,
-                "problem": audit.report.problem or waiting}
+        return {
+            "state": state,
+            "queued": numbers["deletion_queue_length"],
+            "counted": counted,
+            "queue_age_s": numbers["deletion_queue_age_seconds"],
+            "deleted_bytes": self._sweeper.dropped_bytes,
+            "audited_ms": audit.report.audited_ms,
+            "disagreements": audit.report.disagreements,
+            "problem": audit.report.problem or waiting,
+        }

@@ -100,8 +100,9 @@ class HealthQuery:
         asked, self._asked = self._asked, []
         if not asked:
             return
-        held = await self._who_holds([chunk_id for _, chunk_id, _ in asked],
-                                     [member for member in self._members if member not in self.silent])
+        held = await self._who_holds(
+            [chunk_id for _, chunk_id, _ in asked], [member for member in self._members if member not in self.silent]
+        )
         self.silent |= {member for member, answer in held.items() if answer is None}
         answers = {member: answer for member, answer in held.items() if answer is not None}
         self.chunks += len(asked)

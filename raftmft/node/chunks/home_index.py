@@ -117,10 +117,17 @@ class HomeIndex:
     returns the content of an index chunk.
     """
 
-    def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex,
-                 counts: ReferenceCounts | None = None, *,
-                 home_chunks: int = HOME_CHUNKS, most_chunks: int = MAX_CHUNKS,
-                 load_limit_s: float = LOAD_LIMIT_S) -> None:
+    def __init__(
+        self,
+        references: Callable[[], HomeContent],
+        state_path: str,
+        read_index: ReadIndex,
+        counts: ReferenceCounts | None = None,
+        *,
+        home_chunks: int = HOME_CHUNKS,
+        most_chunks: int = MAX_CHUNKS,
+        load_limit_s: float = LOAD_LIMIT_S,
+    ) -> None:
         self._references, self._state_path, self._read_index = references, state_path, read_index
         self.load_limit_s = load_limit_s
         self._home_chunks, self._most_chunks = home_chunks, most_chunks

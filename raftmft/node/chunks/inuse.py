@@ -81,8 +81,12 @@ class InUse:
     references that version, which then needs no protection. `read_index` returns the content of an index chunk.
     """
 
-    def __init__(self, is_live: Callable[[int], bool], is_current: Callable[[int, int], bool],
-                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
+    def __init__(
+        self,
+        is_live: Callable[[int], bool],
+        is_current: Callable[[int, int], bool],
+        read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
+    ) -> None:
         self._is_live, self._is_current, self._read_index = is_live, is_current, read_index
         self._uploads: dict[int, Used] = {}
         self._made: dict[Used, float] = {}  # the value is the time until which the content counts
@@ -97,6 +101,7 @@ class InUse:
 
         Returns the function that ends the mark, which must be called exactly once.
         """
+
         def answered() -> None:
             del self._asking[over]
             over.set()
@@ -229,8 +234,9 @@ class InUse:
             stored += used.stored
             contents.update(dict.fromkeys(used.contents))
         for opened in list(self._reads.values()):
-            contents.update({content: None for file, version, content in opened.values()
-                             if not self._is_current(file, version)})
+            contents.update(
+                {content: None for file, version, content in opened.values() if not self._is_current(file, version)}
+            )
         walk = Walk()
         async for start in walk.over(range(0, len(stored), KEYS_PER_STEP)):
             found |= keys.intersection(stored[start : start + KEYS_PER_STEP])

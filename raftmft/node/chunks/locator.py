@@ -24,8 +24,9 @@ ASK_LIMIT_S = 3.0
 class ChunkLocator:
     """Asks other members, and answers their requests. `find_many` is that of LocalChunks."""
 
-    def __init__(self, me: str, links: PeerLinks,
-                 find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[Place | None]]]) -> None:
+    def __init__(
+        self, me: str, links: PeerLinks, find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[Place | None]]]
+    ) -> None:
         self._me, self._links, self._find_many = me, links, find_many
         links.handle(OPERATION, self._answer)
 
@@ -66,7 +67,10 @@ class ChunkLocator:
 def ids_in(args: dict[str, Any], max_ids: int) -> list[bytes]:
     """Returns the chunk ids in another member's request. Raises ValueError."""
     ids = args.get("ids")
-    if not isinstance(ids, list) or len(ids) > max_ids or not all(
-            isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
+    if (
+        not isinstance(ids, list)
+        or len(ids) > max_ids
+        or not all(isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids)
+    ):
         raise ValueError(f"ids must be at most {max_ids} chunk ids")
     return ids

@@ -50,17 +50,25 @@ class LogOpener:
             if image is None:
                 raise
             self.replace(image, damage.what)
-            log.error("%s. The state covers that part, so the Raft log was repaired and now begins after entry %d. "
-                      "The damaged file is kept in %s; check this disk", damage.what, image.base[0], data_dir.damaged,
-                      extra=fields(index=image.base[0]))
+            log.error(
+                "%s. The state covers that part, so the Raft log was repaired and now begins after entry %d. "
+                "The damaged file is kept in %s; check this disk",
+                damage.what,
+                image.base[0],
+                data_dir.damaged,
+                extra=fields(index=image.base[0]),
+            )
         self.repairs += 1
         return Journal(self._path, was_closed=True)
 
     def saved_index(self) -> int:
         """Returns the index of the state that a start would use, or 0 if there is none."""
         data_dir = self._data_dir
-        if data_dir.was_clean() and data_dir.state.exists() and (
-                matches_stamp(data_dir) if data_dir.is_stamped() else data_dir.state_is_whole()):
+        if (
+            data_dir.was_clean()
+            and data_dir.state.exists()
+            and (matches_stamp(data_dir) if data_dir.is_stamped() else data_dir.state_is_whole())
+        ):
             return index_of(str(data_dir.state))
         checkpoint = Checkpoint(data_dir.checkpoint)
         if checkpoint.load():
@@ -71,7 +79,8 @@ class LogOpener:
         """Returns whether any saved state includes this entry, even one that was being installed."""
         incoming = Checkpoint(self._data_dir.checkpoint).incoming()
         return (incoming.load() and incoming.index == base_index) or (
-            max(self.saved_index(), self._snapshot_index()) >= base_index)
+            max(self.saved_index(), self._snapshot_index()) >= base_index
+        )
 
     def replace(self, image: LogImage, what: str) -> None:
         """Makes `image` the journal, and sets the old segments aside, first the one that the report `what` names."""
@@ -92,8 +101,12 @@ class LogOpener:
         if not self.reaches(base_index):
             raise PromisesLost(f"the segment after {names[-1]} is missing, and the state does not cover it")
         self._rescue(Salvage(OsDisk(), self._path), names, base_index)
-        log.warning("the Raft log does not continue %s; deleting its entries up to %d, which the state covers",
-                    names[-1], base_index, extra=fields(file=names[-1], index=base_index))
+        log.warning(
+            "the Raft log does not continue %s; deleting its entries up to %d, which the state covers",
+            names[-1],
+            base_index,
+            extra=fields(file=names[-1], index=base_index),
+        )
 
     def _rescue(self, salvage: Salvage, names: list[str], through: int) -> None:
         """Stores the chunks of the dropped entries, as their owners may lack them. The sweep removes the surplus."""
@@ -104,6 +117,9 @@ class LogOpener:
                         if storage.find(chunk_id) is None:
                             storage.append_many([(chunk_id, data)])
             except StoreFull as error:  # Only a running node can free space.
-                log.error("this member's extra copies of the small files in its old Raft log are dropped: %s; check "
-                          "the remaining copies with raftmft check", error)
+                log.error(
+                    "this member's extra copies of the small files in its old Raft log are dropped: %s; check "
+                    "the remaining copies with raftmft check",
+                    error,
+                )
             storage.sync()

@@ -48,9 +48,17 @@ class LogScrubber:
     `is_on()` returns whether to scrub regularly. Damaged files are kept in `aside`. `repairs` were made at the start.
     """
 
-    def __init__(self, journal: Journal, driver: RaftDriver, logged: LoggedChunks,
-                 save: Callable[[], Awaitable[object]], saved_index: Callable[[], int], is_on: Callable[[], bool],
-                 aside: Path, repairs: int = 0) -> None:
+    def __init__(
+        self,
+        journal: Journal,
+        driver: RaftDriver,
+        logged: LoggedChunks,
+        save: Callable[[], Awaitable[object]],
+        saved_index: Callable[[], int],
+        is_on: Callable[[], bool],
+        aside: Path,
+        repairs: int = 0,
+    ) -> None:
         self._journal, self._driver, self._logged, self._aside = journal, driver, logged, aside
         self._save, self._saved_index, self._is_on = save, saved_index, is_on
         self._lock = trio.Lock()
@@ -136,8 +144,11 @@ class LogScrubber:
         if self._reported:
             self.repaired += len(self._reported)
             self._reported.clear()
-            log.info("the Raft log was repaired and now begins after entry %d", journal.base_index,
-                     extra=fields(index=journal.base_index))
+            log.info(
+                "the Raft log was repaired and now begins after entry %d",
+                journal.base_index,
+                extra=fields(index=journal.base_index),
+            )
 
     def _keep(self, path: str) -> None:
         """Sets a hard link aside, because the segment has to stay in place until it is replaced."""

@@ -51,8 +51,14 @@ _WITH_CHUNK = (PutFile, PublishInline, ResumablePut, ImportEntry, As2Receive)
 class LoggedChunks:
     """The chunks in this member's log. `owns` returns whether this member is an owner of a chunk."""
 
-    def __init__(self, state: ReplicatedState, replica: Replica, storage: Storage, local_chunks: LocalChunks,
-                 owns: Callable[[bytes], bool]) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        replica: Replica,
+        storage: Storage,
+        local_chunks: LocalChunks,
+        owns: Callable[[bytes], bool],
+    ) -> None:
         self._state, self._journal, self._owns = state, replica.journal, owns
         self._storage, self._local_chunks = storage, local_chunks
         self._unsynced: dict[str, Place] = {}
@@ -97,8 +103,9 @@ class LoggedChunks:
                 self._local_chunks.request_sync()
                 return False
             except (RaftmftError, OSError) as error:  # the disk's state is reported by space.py
-                log.debug("chunk %s stays in the Raft log: %s", chunk_id.hex()[:16], error,
-                          extra=fields(chunk=chunk_id))
+                log.debug(
+                    "chunk %s stays in the Raft log: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id)
+                )
                 return False
         last = self._unsynced.get(place.segment)
         if last is None or last.offset < place.offset:

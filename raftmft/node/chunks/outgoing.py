@@ -50,8 +50,9 @@ class OutgoingCopies:
     as in SegmentStore.
     """
 
-    def __init__(self, chain: Chain, reachable: Callable[[str], bool],
-                 read_unverified: Callable[[Location, bytes], Buffer]) -> None:
+    def __init__(
+        self, chain: Chain, reachable: Callable[[str], bool], read_unverified: Callable[[Location, bytes], Buffer]
+    ) -> None:
         self._chain, self._reachable, self._read_unverified = chain, reachable, read_unverified
         self._orders: dict[int, _Order] = {}
         self._numbers = count()

@@ -31,8 +31,9 @@ class ContentLost(Rejected):
     """An action that fails with this is not attempted again (features/rules/delivery.py)."""
 
     def __init__(self, what: str) -> None:
-        super().__init__(Code.CONFLICT, f"the content of {what} is lost: no member has all of it; "
-                                        "see raftmft file list --damaged")
+        super().__init__(
+            Code.CONFLICT, f"the content of {what} is lost: no member has all of it; see raftmft file list --damaged"
+        )
 
 
 class ContentUnreachable(RaftmftError):
@@ -45,9 +46,15 @@ class ContentUnreachable(RaftmftError):
 class Presence:
     """`others()` maps the ids of all other members to their names, including those that are leaving."""
 
-    def __init__(self, is_here: Callable[[bytes], bool], others: Callable[[], Mapping[str, str]],
-                 is_alive: Callable[[str], bool], who_holds: WhoHolds, read_index: ReadIndex,
-                 in_backup: InBackup | None = None) -> None:
+    def __init__(
+        self,
+        is_here: Callable[[bytes], bool],
+        others: Callable[[], Mapping[str, str]],
+        is_alive: Callable[[str], bool],
+        who_holds: WhoHolds,
+        read_index: ReadIndex,
+        in_backup: InBackup | None = None,
+    ) -> None:
         self._is_here, self._others, self._is_alive = is_here, others, is_alive
         self._who_holds, self._read_index, self._in_backup = who_holds, read_index, in_backup
 
@@ -68,7 +75,7 @@ class Presence:
         """Returns those of the chunks that no member has. Raises ContentUnreachable if that cannot be determined."""
         found: set[bytes] = set()
         for start in range(0, len(ids), MAX_IDS):
-            found |= await self._lost(ids[start:start + MAX_IDS], what)
+            found |= await self._lost(ids[start : start + MAX_IDS], what)
         return found
 
     async def _require(self, ids: Sequence[bytes], what: str) -> None:

@@ -52,9 +52,17 @@ class Reclaimer:
     returns the clients' transfer rate. `damaged` is called for each damaged local copy.
     """
 
-    def __init__(self, storage: SegmentStore, workers: Callable[[], list[Worker]],
-                 uploads_of: Callable[[str], set[int]], client_bytes_s: Callable[[], float],
-                 damaged: Callable[[bytes], None], *, idle_s: float = IDLE_S, settle_s: float = SETTLE_S) -> None:
+    def __init__(
+        self,
+        storage: SegmentStore,
+        workers: Callable[[], list[Worker]],
+        uploads_of: Callable[[str], set[int]],
+        client_bytes_s: Callable[[], float],
+        damaged: Callable[[bytes], None],
+        *,
+        idle_s: float = IDLE_S,
+        settle_s: float = SETTLE_S,
+    ) -> None:
         self._storage, self._workers, self._uploads_of = storage, workers, uploads_of
         self._client_bytes_s, self._idle_s, self._settle_s = client_bytes_s, idle_s, settle_s
         self._wake = trio.Event()
@@ -93,7 +101,8 @@ class Reclaimer:
     async def _reclaim(self) -> None:
         try:
             while await trio.to_thread.run_sync(
-                    self._storage.reclaim, Pace(lambda: self._client_bytes_s() > BUSY_BYTES_S)):
+                self._storage.reclaim, Pace(lambda: self._client_bytes_s() > BUSY_BYTES_S)
+            ):
                 pass
         except StoreBroken:
             raise
@@ -121,8 +130,12 @@ class Reclaimer:
                     with trio.fail_after(ANSWER_LIMIT_S):
                         await worker.link.request(TidySegment(wishes[writer], of_copies=writer != worker.name))
                 except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                    log.info("worker %d did not close its open segment: %s", worker.number, error,
-                             extra=fields(worker=worker.number))
+                    log.info(
+                        "worker %d did not close its open segment: %s",
+                        worker.number,
+                        error,
+                        extra=fields(worker=worker.number),
+                    )
 
     def _is_settled(self, segment: str) -> bool:
         """Returns whether all uploads that may have appended to a finished segment have ended. Thread-safe."""

@@ -56,8 +56,9 @@ class ReferenceCounts:
     than the counts.
     """
 
-    def __init__(self, path: Path, state: ReplicatedState, read_index: ReadIndex,
-                 has_space: Callable[[], bool] = lambda: True) -> None:
+    def __init__(
+        self, path: Path, state: ReplicatedState, read_index: ReadIndex, has_space: Callable[[], bool] = lambda: True
+    ) -> None:
         self.path, self._machine, self._read_index, self._has_space = path, state.machine, read_index, has_space
         self._file: CountFile | None = None
         self._lock, self._applied = trio.Lock(), trio.Event()
@@ -286,7 +287,8 @@ class ReferenceCounts:
     def _lags(self, tally: Tally) -> bool:
         cursor, machine = tally.progress.cursor, self._machine
         return self.head().seq - cursor.seq >= BACKLOG_ROWS or (
-            machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES)
+            machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES
+        )
 
     def _wake(self, *_: object) -> None:
         self._applied.set()
@@ -294,6 +296,7 @@ class ReferenceCounts:
 
 async def in_thread(method: Callable[..., T], *args: Any, rests: bool = False) -> T:
     """Calls a method of a Tally in a thread. With `rests`, it then pauses in proportion to the CPU time used."""
+
     def call() -> T:
         throttle = CpuThrottle()
         try:

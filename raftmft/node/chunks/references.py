@@ -19,16 +19,20 @@ from raftmft.node.runtime.state import ReplicatedState
 LIMIT_S = 20.0
 
 
-async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: ReadIndex,
-                   counts: ReferenceCounts | None = None) -> dict[bytes, str]:
+async def files_of(
+    ids: Sequence[bytes], state: ReplicatedState, read_index: ReadIndex, counts: ReferenceCounts | None = None
+) -> dict[bytes, str]:
     """Describes one reference to each of the chunks, such as /USER/path, for as many as are found in LIMIT_S."""
     found: dict[bytes, Positioned] = {}
     with trio.move_on_after(LIMIT_S):
         if counts is not None:
             with suppress(RaftmftError, OSError):
                 ids = await _follow_positions(ids, state, read_index, counts, found)
-        index_ids = {} if len(found) == len(ids) else await trio.to_thread.run_sync(
-            _search, state.machine.path, ids, found, abandon_on_cancel=True)
+        index_ids = (
+            {}
+            if len(found) == len(ids)
+            else await trio.to_thread.run_sync(_search, state.machine.path, ids, found, abandon_on_cancel=True)
+        )
         for index_id, where in index_ids.items():
             if len(found) == len(ids):
                 break
@@ -39,12 +43,20 @@ async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: Rea
             found |= {chunk_id: where for chunk_id in ids if chunk_id not in found and chunk_id in content}
     browser = state.machine.browser
     # After a timeout, the thread may add to `found` until the end of its page.
-    return {chunk_id: str(browser.label(reference)) for chunk_id, where in found.copy().items()
-            for reference in browser.contents.references(*where, limit=1)}
+    return {
+        chunk_id: str(browser.label(reference))
+        for chunk_id, where in found.copy().items()
+        for reference in browser.contents.references(*where, limit=1)
+    }
 
 
-async def _follow_positions(ids: Sequence[bytes], state: ReplicatedState, read_index: ReadIndex,
-                            counts: ReferenceCounts, found: dict[bytes, Positioned]) -> list[bytes]:
+async def _follow_positions(
+    ids: Sequence[bytes],
+    state: ReplicatedState,
+    read_index: ReadIndex,
+    counts: ReferenceCounts,
+    found: dict[bytes, Positioned],
+) -> list[bytes]:
     """Returns the chunks that are referenced, and adds those that are at their hinted positions to `found`."""
     referenced = await counts.look_up(ids)
     for chunk_id, hint in referenced.items():

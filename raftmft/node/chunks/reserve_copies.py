@@ -37,8 +37,11 @@ class ReserveCopies:
 
         async def ask(owner: str) -> None:
             with suppress(RaftmftError):
-                await (self._store(owner, {"data": data}) if owner == self._me
-                       else self._links.request(owner, OPERATION, {"data": data}, timeout_s=ASK_LIMIT_S))
+                await (
+                    self._store(owner, {"data": data})
+                    if owner == self._me
+                    else self._links.request(owner, OPERATION, {"data": data}, timeout_s=ASK_LIMIT_S)
+                )
                 stored_by.append(owner)
 
         async with trio.open_nursery() as nursery:
@@ -53,7 +56,8 @@ class ReserveCopies:
         chunk_id = blake3(data).digest()
         try:
             place = self._local_chunks.find(chunk_id) or await trio.to_thread.run_sync(
-                self._storage.append_in_reserve, chunk_id, data)
+                self._storage.append_in_reserve, chunk_id, data
+            )
         except OSError as error:
             raise RaftmftError(f"a pack of audit records cannot be stored: {error}") from error
         await self._local_chunks.durable(place)

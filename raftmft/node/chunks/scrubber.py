@@ -105,14 +105,24 @@ class MarkFile:
             return Mark()
         try:
             if crc32(data[:-4]) == int.from_bytes(data[-4:], "big") and (
-                    self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION)):
+                self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION)
+            ):
                 now, last, is_asked, offset, segment, bad = unpack(data[self._HEAD.size : -4])
-                return Mark(Round(*now), Round(*last), is_asked, offset, segment,
-                            [(chunk_id, Location(*place)) for chunk_id, place in bad])
+                return Mark(
+                    Round(*now),
+                    Round(*last),
+                    is_asked,
+                    offset,
+                    segment,
+                    [(chunk_id, Location(*place)) for chunk_id, place in bad],
+                )
         except (struct.error, *NONSENSE):
             pass
-        log.warning("%s is not a scrub position that this version can read: restarting the scrub",
-                    self._path, extra=fields(file=self._path))
+        log.warning(
+            "%s is not a scrub position that this version can read: restarting the scrub",
+            self._path,
+            extra=fields(file=self._path),
+        )
         return Mark()
 
 
@@ -123,9 +133,19 @@ class Scrubber:
     of the given chunks as it finds. Each round also has `log_scrubber` read the Raft log.
     """
 
-    def __init__(self, storage: SegmentStore, local_chunks: LocalChunks, repairer: Repairer, path: Path,
-                 days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf, *,
-                 max_sleep_s: float = MAX_SLEEP_S, log_scrubber: LogScrubber | None = None) -> None:
+    def __init__(
+        self,
+        storage: SegmentStore,
+        local_chunks: LocalChunks,
+        repairer: Repairer,
+        path: Path,
+        days: Callable[[], int],
+        now_ms: Callable[[], int],
+        files_of: FilesOf,
+        *,
+        max_sleep_s: float = MAX_SLEEP_S,
+        log_scrubber: LogScrubber | None = None,
+    ) -> None:
         self._log_scrubber = log_scrubber
         self._storage, self._local_chunks, self._repairer = storage, local_chunks, repairer
         self.max_sleep_s = max_sleep_s
@@ -153,11 +173,18 @@ class Scrubber:
     def standing(self) -> dict[str, Any]:
         """Returns the scrub's progress as plain values. `now` and `last` are the current and previous rounds."""
         self._count_repaired()
-        state = (COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else
-                 OFF)
-        return {"state": state, "now": asdict(self._mark.now), "last": asdict(self._mark.last),
-                "done_bytes": self._done_bytes, "all_bytes": self._all_bytes, "missing": self._repairer.missing,
-                "log": self._log_scrubber.standing() if self._log_scrubber else None}
+        state = (
+            COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else OFF
+        )
+        return {
+            "state": state,
+            "now": asdict(self._mark.now),
+            "last": asdict(self._mark.last),
+            "done_bytes": self._done_bytes,
+            "all_bytes": self._all_bytes,
+            "missing": self._repairer.missing,
+            "log": self._log_scrubber.standing() if self._log_scrubber else None,
+        }
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Scrubs until cancelled. After a restart, at most one burst is read again."""
@@ -200,7 +227,8 @@ class Scrubber:
         for _, place in self._mark.bad:
             try:
                 walker = await trio.to_thread.run_sync(
-                    SegmentWalk, self._storage.index, self._storage.directory, place.segment, place.offset)
+                    SegmentWalk, self._storage.index, self._storage.directory, place.segment, place.offset
+                )
                 step = await trio.to_thread.run_sync(walker.step)
                 walker.close()
             except OSError as error:
@@ -218,9 +246,14 @@ class Scrubber:
             self._measure()
             days, wait_s = self._days(), self.max_sleep_s
             if days:
-                self._mark.now = replace(self._mark.now, began_ms=min(
-                    # the clock or the option may have changed
-                    self._mark.now.began_ms, self._now_ms() + days * DAY_S * 1000))
+                self._mark.now = replace(
+                    self._mark.now,
+                    began_ms=min(
+                        # the clock or the option may have changed
+                        self._mark.now.began_ms,
+                        self._now_ms() + days * DAY_S * 1000,
+                    ),
+                )
                 part = min(1.0, (self._done_bytes + BURST_BYTES) / max(1, self._all_bytes))
                 wait_s = (self._mark.now.began_ms - self._now_ms()) / 1000 + part * days * DAY_S
                 if wait_s <= 0:
@@ -251,7 +284,8 @@ class Scrubber:
         for segment in self._remaining():
             start = self._mark.offset if segment == self._mark.segment else 0
             walker = await trio.to_thread.run_sync(
-                SegmentWalk, self._storage.index, self._storage.directory, segment, start)
+                SegmentWalk, self._storage.index, self._storage.directory, segment, start
+            )
             try:
                 end: int | None = start
                 while end is not None:
@@ -277,8 +311,9 @@ class Scrubber:
         """Counts what a step has read, drops the damaged copies, and schedules their repair."""
         bad = [copy for copy in step.bad if self._is_dropped(copy)]
         now, self.read_bytes = self._mark.now, self.read_bytes + step.bytes
-        self._mark.now = replace(now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes,
-                                 bad=now.bad + len(bad))
+        self._mark.now = replace(
+            now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes, bad=now.bad + len(bad)
+        )
         self._storage.index.set_cursor(segment)
         self._mark.segment, self._mark.offset = segment, MAX_SEGMENT if step.end is None else step.end
         self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
@@ -302,9 +337,14 @@ class Scrubber:
             return
         names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_TOLD]])
         for chunk_id, place in bad[:MAX_TOLD]:
-            log.error("chunk %s of %s at %s:%d was damaged; fetching it from another member",
-                      chunk_id.hex()[:16], names.get(chunk_id, "no file"), place.segment, place.offset,
-                      extra=fields(chunk=chunk_id, file=place.segment))
+            log.error(
+                "chunk %s of %s at %s:%d was damaged; fetching it from another member",
+                chunk_id.hex()[:16],
+                names.get(chunk_id, "no file"),
+                place.segment,
+                place.offset,
+                extra=fields(chunk=chunk_id, file=place.segment),
+            )
         if len(bad) > MAX_TOLD:
             log.error("%d more copies were damaged", len(bad) - MAX_TOLD, extra=fields(count=len(bad) - MAX_TOLD))
 
@@ -329,7 +369,12 @@ class Scrubber:
         # A damaged copy that is neither restored nor missing belonged to a removed file, so it counts as repaired.
         repaired = max(mark.now.repaired, mark.now.bad - self._repairer.missing)
         last = replace(mark.now, ended_ms=max(self._now_ms(), mark.now.began_ms), repaired=repaired)
-        log.info("scrub: %d copies read, %d damaged, %d repaired", last.copies, last.bad,
-                 last.repaired, extra=fields(count=last.copies))
+        log.info(
+            "scrub: %d copies read, %d damaged, %d repaired",
+            last.copies,
+            last.bad,
+            last.repaired,
+            extra=fields(count=last.copies),
+        )
         self._lost.clear()
         self._mark = Mark(Round(max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)), last)

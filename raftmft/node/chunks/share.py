@@ -32,8 +32,9 @@ class _Baseline(NamedTuple):
 class ShareTracker:
     """`update` must be called at least once a second. `reported(member)` returns a member's last report."""
 
-    def __init__(self, me: str, repairer: Repairer, is_working: Callable[[str], bool],
-                 reported: Callable[[str], Share]) -> None:
+    def __init__(
+        self, me: str, repairer: Repairer, is_working: Callable[[str], bool], reported: Callable[[str], Share]
+    ) -> None:
         self._me, self._repairer, self._is_working, self._reported = me, repairer, is_working, reported
         self._baseline: _Baseline | None = None
         self._skipped_at = -math.inf
@@ -50,8 +51,9 @@ class ShareTracker:
         if Share.SHORT in others or not self._is_working(self._me):
             self._skipped_at = now
         if repairer.is_checked and not repairer.lacking:
-            self._baseline = _Baseline(frozenset(storing), replicas, repairer.losses,
-                                       all_work and Share.UNCHECKED not in others)
+            self._baseline = _Baseline(
+                frozenset(storing), replicas, repairer.losses, all_work and Share.UNCHECKED not in others
+            )
         elif all_work and has_space and 0 < repairer.lacking <= repairer.given_up:
             return Share.LOST
         share = self._since_baseline(frozenset(storing), replicas)
@@ -69,6 +71,9 @@ class ShareTracker:
         only_added = storing >= baseline.storing and replicas <= baseline.replicas
         if (owned_everything or only_added) and not self._repairer.lacking:
             return Share.COMPLETE
-        keeps_quorum = (baseline.were_all_checked and write_quorum(replicas) <= baseline.replicas
-                        and all(self._is_working(member.id) for member in baseline.storing - storing))
+        keeps_quorum = (
+            baseline.were_all_checked
+            and write_quorum(replicas) <= baseline.replicas
+            and all(self._is_working(member.id) for member in baseline.storing - storing)
+        )
         return Share.TRAILING if only_added or keeps_quorum else Share.UNCHECKED

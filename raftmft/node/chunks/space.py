@@ -92,8 +92,15 @@ class DiskSpace:
     or 0.0 if there is none. `usage` returns the space that the chunk store occupies.
     """
 
-    def __init__(self, name: str, directory: str, segment_bytes: int, load_of: Callable[[str], Load | None],
-                 syncing_s: Callable[[], float], usage: Callable[[], Usage]) -> None:
+    def __init__(
+        self,
+        name: str,
+        directory: str,
+        segment_bytes: int,
+        load_of: Callable[[str], Load | None],
+        syncing_s: Callable[[], float],
+        usage: Callable[[], Usage],
+    ) -> None:
         self._name, self._directory, self._segment_bytes = name, directory, segment_bytes
         self._load_of, self._syncing_s, self._usage = load_of, syncing_s, usage
         self.now = look_at(directory, segment_bytes)
@@ -105,8 +112,9 @@ class DiskSpace:
         try:
             self.now = look_at(self._directory, self._segment_bytes)
         except OSError as error:
-            log.error("cannot determine the free space of %s: %s", self._directory, error,
-                      extra=fields(file=self._directory))
+            log.error(
+                "cannot determine the free space of %s: %s", self._directory, error, extra=fields(file=self._directory)
+            )
             return self.disk
         before, self.disk = self.disk, self._judge()
         if self.disk is not before:
@@ -116,15 +124,26 @@ class DiskSpace:
     def report(self) -> dict[str, Any]:
         """Measures the disk, and returns the disk-related fields of this member's Load."""
         disk, now, used = self.look(), self.now, self._usage()
-        return {"disk": disk, "disk_free": now.free, "disk_mib": now.size >> 20, "room_mib": now.room >> 20,
-                "live_mib": -(-used.live >> 20), "reclaimable_mib": used.reclaimable >> 20}
+        return {
+            "disk": disk,
+            "disk_free": now.free,
+            "disk_mib": now.size >> 20,
+            "room_mib": now.room >> 20,
+            "live_mib": -(-used.live >> 20),
+            "reclaimable_mib": used.reclaimable >> 20,
+        }
 
     def numbers(self) -> dict[str, float]:
         """Returns the metrics of the last measurement."""
         now, used = self.now, self._usage()
-        return {"disk_free_bytes": now.free, "disk_size_bytes": now.size, "disk_room_bytes": now.room,
-                "disk_full": not self.disk.has_space, "chunk_bytes": used.live,
-                "reclaimable_bytes": used.reclaimable}
+        return {
+            "disk_free_bytes": now.free,
+            "disk_size_bytes": now.size,
+            "disk_room_bytes": now.room,
+            "disk_full": not self.disk.has_space,
+            "chunk_bytes": used.live,
+            "reclaimable_bytes": used.reclaimable,
+        }
 
     def has_space(self) -> bool:
         """Returns whether this member accepts new content."""
@@ -170,8 +189,9 @@ class DiskSpace:
         if not self.disk.has_space:
             log.error("%s; free space there or add members", text, extra=more)
         elif not before.has_space:
-            log.warning("%s: disk accepts new content again, it is %d %% full",
-                        self._name, self.now.percent, extra=more)
+            log.warning(
+                "%s: disk accepts new content again, it is %d %% full", self._name, self.now.percent, extra=more
+            )
         elif before is Disk.STALLED:
             log.warning("%s: disk responds again", self._name, extra=more)
         elif text:

@@ -44,12 +44,25 @@ class StandIns:
     Whenever the number `epoch()` grows, all content is checked again. `boot_epoch(member)` returns a member's.
     """
 
-    def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
-                 dead: Callable[[], Collection[str]], after_s: Callable[[], int], manifests_since: ManifestsSince,
-                 applied: Callable[[], int], local_chunks: LocalChunks, fetcher: Fetcher, marker: Marker,
-                 copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False,
-                 epoch: Callable[[], int] = lambda: 0, boot_epoch: Callable[[str], int] = lambda member: 0,
-                 queue: RepairQueue | None = None, budget: RateBudget | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        storing: Callable[[], placement.Members],
+        replicas: Callable[[], int],
+        dead: Callable[[], Collection[str]],
+        after_s: Callable[[], int],
+        manifests_since: ManifestsSince,
+        applied: Callable[[], int],
+        local_chunks: LocalChunks,
+        fetcher: Fetcher,
+        marker: Marker,
+        copies: Copies | None = None,
+        is_busy: Callable[[], bool] = lambda: False,
+        epoch: Callable[[], int] = lambda: 0,
+        boot_epoch: Callable[[str], int] = lambda member: 0,
+        queue: RepairQueue | None = None,
+        budget: RateBudget | None = None,
+    ) -> None:
         self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
         self._applied, self._epoch, self._boot_epoch = applied, epoch, boot_epoch
         self._marker, self._queue = marker, queue or RepairQueue()
@@ -58,9 +71,19 @@ class StandIns:
         self._walking_for: frozenset[str] = frozenset()
         """The members that have been dead ever since the current walk began."""
         self._boot_epochs: list[tuple[str, int]] = []
-        self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, marker,
-                                  placement=self._digest, copies=copies, is_busy=is_busy, queue=self._queue,
-                                  budget=budget)
+        self._repairer = Repairer(
+            manifests_since,
+            self._stands_in,
+            applied,
+            local_chunks,
+            fetcher,
+            marker,
+            placement=self._digest,
+            copies=copies,
+            is_busy=is_busy,
+            queue=self._queue,
+            budget=budget,
+        )
 
     @property
     def copied(self) -> int:
@@ -117,4 +140,5 @@ class StandIns:
         storing, replicas = self._storing(), self._replicas()
         here = [member for member in storing if member.id not in self._gone]
         return self._me in placement.owners(chunk_id, here, replicas) and (
-            self._me not in placement.owners(chunk_id, storing, replicas))
+            self._me not in placement.owners(chunk_id, storing, replicas)
+        )

@@ -66,11 +66,21 @@ class Surplus:
     - An owner for which `is_working` returns false is not asked, because each request would wait for its timeout.
     """
 
-    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, storage: SegmentStore, state_path: str,
-                 placed: Callable[[], tuple[int, placement.Members, int]], shares: Callable[[], bool],
-                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]], counts: ReferenceCounts,
-                 is_coming: Callable[[], bool] = lambda: False, mark_path: Path | None = None,
-                 is_working: Callable[[str], bool] = lambda _: True) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        local_chunks: LocalChunks,
+        storage: SegmentStore,
+        state_path: str,
+        placed: Callable[[], tuple[int, placement.Members, int]],
+        shares: Callable[[], bool],
+        read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
+        counts: ReferenceCounts,
+        is_coming: Callable[[], bool] = lambda: False,
+        mark_path: Path | None = None,
+        is_working: Callable[[str], bool] = lambda _: True,
+    ) -> None:
         self._is_working = is_working
         self._counts, self._mark_path = counts, mark_path
         self._mark = self._saved = SurplusMark() if mark_path is None else read_mark(mark_path)
@@ -109,15 +119,21 @@ class Surplus:
                 break
             ids = await trio.to_thread.run_sync(self._storage.index.ids_after, self._mark.after, SLICE)
             await self._settle(*await self._candidates(ids))
-            self._mark = (self._mark._replace(after=ids[-1]) if len(ids) == SLICE else
-                          self._mark._replace(after=b"", walks=self._mark.walks - 1))
+            self._mark = (
+                self._mark._replace(after=ids[-1])
+                if len(ids) == SLICE
+                else self._mark._replace(after=b"", walks=self._mark.walks - 1)
+            )
         await self._save(dropped)
         return self.dropped_chunks != dropped or self._can_walk()
 
     async def _look_at_all(self) -> None:
         repeats, strays, after = await trio.to_thread.run_sync(self._repeated), list[bytes](), b""
-        while self._may_have_strays() and len(strays) < MAX_AT_ONCE and (
-                ids := await trio.to_thread.run_sync(self._storage.index.ids_after, after, SLICE)):
+        while (
+            self._may_have_strays()
+            and len(strays) < MAX_AT_ONCE
+            and (ids := await trio.to_thread.run_sync(self._storage.index.ids_after, after, SLICE))
+        ):
             strays += (await self._candidates(ids))[1]
             after = ids[-1]
         await self._settle(repeats, strays, replaces_waiting=True)
@@ -153,9 +169,10 @@ class Surplus:
 
         def select() -> tuple[list[bytes], list[bytes]]:
             places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
-            return ([chunk_id for chunk_id, found in places.items() if found[1:]],
-                    [chunk_id for chunk_id, found in places.items()
-                     if may_have_strays and found and not owns(chunk_id)])
+            return (
+                [chunk_id for chunk_id, found in places.items() if found[1:]],
+                [chunk_id for chunk_id, found in places.items() if may_have_strays and found and not owns(chunk_id)],
+            )
 
         return await trio.to_thread.run_sync(select) if ids else ([], [])
 
@@ -176,8 +193,10 @@ class Surplus:
             return {}, set()
         with suppress(CountsUnavailable):
             found = await self._counts.look_up(repeats + strays)
-            return ({chunk_id: found[chunk_id].homes for chunk_id in repeats if chunk_id in found},
-                    {chunk_id for chunk_id, referenced in found.items() if referenced.is_index})
+            return (
+                {chunk_id: found[chunk_id].homes for chunk_id in repeats if chunk_id in found},
+                {chunk_id for chunk_id, referenced in found.items() if referenced.is_index},
+            )
         keys, homes = set(map(key_of, repeats)), dict[int, set[int]]()
         indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
         for index_id, uids in indexed.items() if keys else ():
@@ -238,8 +257,11 @@ class Surplus:
         """
         epoch, storing, replicas = self._placed()
         # The placement may have changed since the strays were selected.
-        data = [chunk_id async for chunk_id in Walk().over(strays)
-                if chunk_id not in index_ids and self._me not in placement.owners(chunk_id, storing, replicas)]
+        data = [
+            chunk_id
+            async for chunk_id in Walk().over(strays)
+            if chunk_id not in index_ids and self._me not in placement.owners(chunk_id, storing, replicas)
+        ]
         everywhere = [] if any(one.id == self._me for one in storing) else sorted(index_ids.intersection(strays))
         waiting = dict.fromkeys(data + everywhere)
         for ids, copies in ((data, replicas), (everywhere, len(storing))):
@@ -253,8 +275,9 @@ class Surplus:
                         del waiting[chunk_id]
         return list(waiting)
 
-    async def _confirmed(self, ids: Sequence[bytes], epoch: int, storing: placement.Members,
-                         copies: int) -> list[bytes]:
+    async def _confirmed(
+        self, ids: Sequence[bytes], epoch: int, storing: placement.Members, copies: int
+    ) -> list[bytes]:
         """Returns the chunks that all of their owners store durably."""
         asked: dict[str, list[bytes]] = {}
         async for chunk_id in Walk().over(ids):
@@ -265,7 +288,8 @@ class Surplus:
         async def ask(member: str, wanted: list[bytes]) -> None:
             try:
                 held = await self._links.request(
-                    member, OPERATION, {"ids": wanted, "placement": epoch}, timeout_s=ASK_LIMIT_S)
+                    member, OPERATION, {"ids": wanted, "placement": epoch}, timeout_s=ASK_LIMIT_S
+                )
             except RaftmftError:
                 held = None  # the member is down, or does not support this request
             if not isinstance(held, list) or len(held) != len(wanted):
@@ -283,8 +307,11 @@ class Surplus:
     async def _confirm(self, _: str, args: dict[str, Any]) -> list[bool]:
         """Reports which chunks this member stores durably, to a member that wants to delete its copies."""
         ids = args.get("ids")
-        if not isinstance(ids, list) or len(ids) > SLICE or not all(
-                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
+        if (
+            not isinstance(ids, list)
+            or len(ids) > SLICE
+            or not all(isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids)
+        ):
             raise ValueError(f"ids must be at most {SLICE} chunk ids")
         epoch = self._placed()[0]
         places = await self._local_chunks.find_many(ids)

@@ -88,9 +88,20 @@ def _bad(healths: dict[_Part, Health]) -> dict[_Part, Health]:
 class Survey:
     """Runs surveys, and answers other members' requests. `read_index` reads an index chunk from any member."""
 
-    def __init__(self, me: str, links: PeerLinks, state: ReplicatedState, repairer: Repairer,
-                 placing: Callable[[], Placing], who_holds: WhoHolds, read_index: ReadIndex,
-                 is_here: Callable[[bytes], bool], *, patience_s: float = PATIENCE_S, page_s: float = PAGE_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        state: ReplicatedState,
+        repairer: Repairer,
+        placing: Callable[[], Placing],
+        who_holds: WhoHolds,
+        read_index: ReadIndex,
+        is_here: Callable[[bytes], bool],
+        *,
+        patience_s: float = PATIENCE_S,
+        page_s: float = PAGE_S,
+    ) -> None:
         self._me, self._links, self._state, self._repairer = me, links, state, repairer
         self.page_s = page_s
         self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
@@ -124,8 +135,10 @@ class Survey:
         browser = self._state.machine.browser
         found: list[Found] = []
         async for bad, health in walk.over(healths.items(), MAX_REFERENCES):
-            found += [Found(reference, browser.label(reference), health)
-                      for reference in browser.contents.references(bad.version, bad.manifest, MAX_REFERENCES)]
+            found += [
+                Found(reference, browser.label(reference), health)
+                for reference in browser.contents.references(bad.version, bad.manifest, MAX_REFERENCES)
+            ]
         return Page(looked, chunks, silent, found, following)
 
     def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part | None]:
@@ -153,8 +166,9 @@ class Survey:
             if after > position.through or (versions is None and not page):
                 return
 
-    async def _after_repair(self, placing: Placing, bad: dict[_Part, Health], inquiry: HealthQuery) -> dict[_Part,
-                                                                                                            Health]:
+    async def _after_repair(
+        self, placing: Placing, bad: dict[_Part, Health], inquiry: HealthQuery
+    ) -> dict[_Part, Health]:
         """Notifies members of what they lack, waits, and returns the content that is still unhealthy."""
         for member, ids in inquiry.wanted.items():
             await self._tell(member, ids[:MAX_IDS])
@@ -197,4 +211,3 @@ class Survey:
             if not self._is_here(chunk_id):
                 self._repairer.lacks(chunk_id)
         return {}
-

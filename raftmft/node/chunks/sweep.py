@@ -104,8 +104,10 @@ STRIDE = 37
 ASK_LIMIT_S, POLL_S = 10.0, 0.25
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
-_CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
-                   for kind in c.COMMANDS.values()}
+_CONTENT_FIELDS = {
+    kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
+    for kind in c.COMMANDS.values()
+}
 CONTENT_COMMANDS = frozenset(kind for kind, names in _CONTENT_FIELDS.items() if names)
 """The commands for which `contents_of` can return something."""
 
@@ -119,8 +121,12 @@ def _commands(frees: Frees) -> list[type[c.Command]]:
 def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
     """Returns the values of all Manifest fields in the entries' commands."""
     commands = (entry.envelope.command for entry in entries)
-    return [content for command in commands for name in _CONTENT_FIELDS.get(type(command), ())
-            if (content := getattr(command, name)) is not None]
+    return [
+        content
+        for command in commands
+        for name in _CONTENT_FIELDS.get(type(command), ())
+        if (content := getattr(command, name)) is not None
+    ]
 
 
 class Names:
@@ -152,9 +158,22 @@ class Names:
 class Sweeper:
     """Runs the sweep. `run` must be running. `read_index` reads an index chunk from any member."""
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
-                 storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex,
-                 counts: ReferenceCounts, *, settle_s: float = SETTLE_S, pause_s: float = PAUSE_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        links: PeerLinks,
+        local_chunks: LocalChunks,
+        storage: SegmentStore,
+        in_use: InUse,
+        surplus: Surplus,
+        read_index: ReadIndex,
+        counts: ReferenceCounts,
+        *,
+        settle_s: float = SETTLE_S,
+        pause_s: float = PAUSE_S,
+    ) -> None:
         self.has_fork: Callable[[], bool] = lambda: False
         self._me, self._state, self._epoch, self._links = me, state, epoch, links
         self.settle_s, self.pause_s = settle_s, pause_s
@@ -228,8 +247,11 @@ class Sweeper:
 
     def _would_only_count_checkpoints(self) -> bool:
         """Returns whether repeating a pass would write to the counts, but find nothing that the last one has missed."""
-        return self._has_checkpoints and self._counts.is_active and not (
-            self._has_more or self.last_error or self._changed.is_set())
+        return (
+            self._has_checkpoints
+            and self._counts.is_active
+            and not (self._has_more or self.last_error or self._changed.is_set())
+        )
 
     def _notice_checkpoints(self, *_: object) -> None:
         self._has_checkpoints = True
@@ -242,8 +264,13 @@ class Sweeper:
     def _may_delete(self) -> bool:
         """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings
-        return (bool(len(self._storage) or self._counts.queue.length) and settings.is_bootstrapped
-                and settings.level >= ENCRYPTION and not self.is_paused and not self.has_fork())
+        return (
+            bool(len(self._storage) or self._counts.queue.length)
+            and settings.is_bootstrapped
+            and settings.level >= ENCRYPTION
+            and not self.is_paused
+            and not self.has_fork()
+        )
 
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
@@ -451,8 +478,11 @@ class Sweeper:
             for start in range(0, len(keys), MAX_KEYS):
                 question: dict[str, Any] = {"keys": pack_keys(keys[start : start + MAX_KEYS])}
                 try:
-                    answer = (await self._answer(member, question) if member == self._me else
-                              await self._links.request(member, OPERATION, question, timeout_s=ASK_LIMIT_S))
+                    answer = (
+                        await self._answer(member, question)
+                        if member == self._me
+                        else await self._links.request(member, OPERATION, question, timeout_s=ASK_LIMIT_S)
+                    )
                     used.update(unpack_keys(answer))
                 except (RaftmftError, ValueError) as error:
                     silent[member] = f"{name} did not report which chunks its clients are using ({error})"
@@ -499,8 +529,12 @@ class Sweeper:
         finally:
             if chunks:
                 self.dropped_chunks, self.dropped_bytes = self.dropped_chunks + chunks, self.dropped_bytes + size
-                log.info("garbage collection: %d chunks (%d MiB) that nobody needs any more were deleted from this "
-                         "node", chunks, size >> 20, extra=fields(count=chunks))
+                log.info(
+                    "garbage collection: %d chunks (%d MiB) that nobody needs any more were deleted from this node",
+                    chunks,
+                    size >> 20,
+                    extra=fields(count=chunks),
+                )
         return chunks
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bytes:

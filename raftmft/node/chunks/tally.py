@@ -49,7 +49,7 @@ WEIGHT = f"((key & {_MASK}) % {_MODULUS} + 1)"
 
 def keys_in(ids: bytes) -> list[int]:
     """Returns the first 64 bits of each id, signed as in SQLite. Chunks with the same key share a count."""
-    return [key for key, in struct.iter_unpack(">q24x", ids)]
+    return [key for (key,) in struct.iter_unpack(">q24x", ids)]
 
 
 def _without_replaced_checkpoints(changes: Sequence[Change]) -> list[Change]:
@@ -107,7 +107,8 @@ class Tally:
         "CREATE TABLE unexpanded (id BLOB, owner, delta, position, PRIMARY KEY (id, owner)) WITHOUT ROWID",
         "CREATE TABLE index_chunks (id BLOB PRIMARY KEY, count, content BLOB)",
         "CREATE TABLE staged (part, number, key, delta, owner, position, PRIMARY KEY (part, number)) WITHOUT ROWID",
-        "CREATE TABLE sums (bits, prefix, total, PRIMARY KEY (bits, prefix)) WITHOUT ROWID")
+        "CREATE TABLE sums (bits, prefix, total, PRIMARY KEY (bits, prefix)) WITHOUT ROWID",
+    )
 
     def __init__(self, path: str, head: Cursor) -> None:
         """Opens the file, or creates one that begins at `head`. Raises LogGap for a file of another version."""
@@ -115,16 +116,25 @@ class Tally:
         """Whether all changes up to the cursor are known to be in the sums."""
         self._db = db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
-            for pragma in ("locking_mode=EXCLUSIVE", "journal_mode=WAL", "synchronous=NORMAL", "temp_store=MEMORY",
-                           f"cache_size=-{CACHE_KIB}", f"journal_size_limit={WAL_BYTES}"):
+            for pragma in (
+                "locking_mode=EXCLUSIVE",
+                "journal_mode=WAL",
+                "synchronous=NORMAL",
+                "temp_store=MEMORY",
+                f"cache_size=-{CACHE_KIB}",
+                f"journal_size_limit={WAL_BYTES}",
+            ):
                 db.execute(f"PRAGMA {pragma}")
             if self._value("SELECT count(*) FROM sqlite_master"):
                 self.progress = self._load()
                 return
             self.progress = Progress(head, now_ms())
             with self._transaction():
-                for statement in (*self.SCHEMA, f"PRAGMA application_id={APPLICATION_ID}",
-                                  f"PRAGMA user_version={FORMAT_VERSION}"):
+                for statement in (
+                    *self.SCHEMA,
+                    f"PRAGMA application_id={APPLICATION_ID}",
+                    f"PRAGMA user_version={FORMAT_VERSION}",
+                ):
                     db.execute(statement)
         except BaseException:
             db.close()
@@ -161,9 +171,15 @@ class Tally:
 
     def unexpanded(self) -> list[Unexpanded]:
         """Returns the next index chunks to expand. An owner that gains a chunk precedes one that loses it."""
-        return list(map(Unexpanded._make, self._db.execute(
-            "SELECT *, id IN (SELECT id FROM index_chunks) FROM unexpanded ORDER BY id, delta DESC LIMIT ?",
-            (STEP_INDEXES,))))
+        return list(
+            map(
+                Unexpanded._make,
+                self._db.execute(
+                    "SELECT *, id IN (SELECT id FROM index_chunks) FROM unexpanded ORDER BY id, delta DESC LIMIT ?",
+                    (STEP_INDEXES,),
+                ),
+            )
+        )
 
     def expand(self, rows: Sequence[Unexpanded], contents: Mapping[bytes, bytes]) -> None:
         """Stages the chunks that the first of these index chunks list. `contents` has those that are not known.
@@ -173,12 +189,15 @@ class Tally:
         db, limit = self._db, self.progress.staged + STEP_KEYS
         with self._transaction():
             for index_id, owner, delta, position, _ in rows:
-                count, content = db.execute("SELECT count, content FROM index_chunks WHERE id = ?",
-                                            (index_id,)).fetchone() or (0, contents.get(index_id, b""))
+                count, content = db.execute(
+                    "SELECT count, content FROM index_chunks WHERE id = ?", (index_id,)
+                ).fetchone() or (0, contents.get(index_id, b""))
                 if count + delta < 0 or blake3(content).digest() != index_id:
                     raise InvalidContent("the copy of an index chunk is missing or wrong")
-                db.execute("INSERT INTO index_chunks VALUES (?1, ?2, ?3) ON CONFLICT (id) DO UPDATE SET count = ?2",
-                           (index_id, count + delta, content))
+                db.execute(
+                    "INSERT INTO index_chunks VALUES (?1, ?2, ?3) ON CONFLICT (id) DO UPDATE SET count = ?2",
+                    (index_id, count + delta, content),
+                )
                 db.execute("DELETE FROM index_chunks WHERE id = ? AND count = 0", (index_id,))
                 self._add_unexpanded(index_id, owner, -delta, position)
                 self._stage([(key, delta, owner, position) for key in dict.fromkeys(keys_in(content))])
@@ -190,8 +209,9 @@ class Tally:
     def fold(self) -> bool:
         """Adds the next staged changes to the sums. Returns whether the file is *settled*, with none left."""
         part = self._value("SELECT part FROM staged ORDER BY part LIMIT 1 OFFSET ?", FOLD_ROWS)
-        last = self._value("SELECT number FROM staged WHERE part = ? ORDER BY number LIMIT 1 OFFSET ?",
-                           part, MAX_PART_ROWS)
+        last = self._value(
+            "SELECT number FROM staged WHERE part = ? ORDER BY number LIMIT 1 OFFSET ?", part, MAX_PART_ROWS
+        )
         end = (_MASK if part is None else part, _MASK if last is None else last)
         with self._transaction():
             self._fold(end)
@@ -213,16 +233,25 @@ class Tally:
         return sum(map(operator.ne, sums, self.bucket_sums()))
 
     def _sums(self, bits: int, first: int) -> dict[int, int]:
-        return dict(json.loads(self._value(
-            "SELECT json_group_array(json_array(prefix, total)) FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?",
-            bits, first, first + FAN_OUT - 1)))
+        return dict(
+            json.loads(
+                self._value(
+                    "SELECT json_group_array(json_array(prefix, total)) FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?",
+                    bits,
+                    first,
+                    first + FAN_OUT - 1,
+                )
+            )
+        )
 
     def _fold(self, end: tuple[int, int]) -> None:
         for bits in (PART, BUCKET):
             self._db.execute(
                 f"INSERT INTO sums SELECT ?1, key >> ?1, sum(delta * {WEIGHT}) FROM staged "
                 "WHERE (part, number) <= (?2, ?3) GROUP BY 2 "
-                "ON CONFLICT (bits, prefix) DO UPDATE SET total = total + excluded.total", (bits, *end))
+                "ON CONFLICT (bits, prefix) DO UPDATE SET total = total + excluded.total",
+                (bits, *end),
+            )
 
     def _released(self, ids: bytes) -> None:
         """Called in the transaction in which these chunks lose a reference."""
@@ -241,21 +270,27 @@ class Tally:
         """Stages rows of key, delta, owner and position."""
         self._db.execute(
             f"INSERT INTO staged SELECT json_extract(value, '$[0]') >> {PART}, key + ?, {FOUR_VALUES} "
-            "FROM json_each(?)", (self.progress.staged, json.dumps(rows)))
+            "FROM json_each(?)",
+            (self.progress.staged, json.dumps(rows)),
+        )
         self.is_settled = False
         self.progress.staged += len(rows)
         self.progress.total += sum([delta * ((key & _MASK) % _MODULUS + 1) for key, delta, _, _ in rows])
 
     def _add_unexpanded(self, index_id: bytes, owner: int, delta: int, position: int) -> None:
-        self._db.execute("INSERT INTO unexpanded VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id, owner) "
-                         "DO UPDATE SET delta = delta + ?3, position = max(position, ?4)",
-                         (index_id, owner, delta, position))
+        self._db.execute(
+            "INSERT INTO unexpanded VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id, owner) "
+            "DO UPDATE SET delta = delta + ?3, position = max(position, ?4)",
+            (index_id, owner, delta, position),
+        )
         self._db.execute("DELETE FROM unexpanded WHERE id = ? AND owner = ? AND delta = 0", (index_id, owner))
         self.progress.unexpanded += delta * _weight(index_id)
 
     def _load(self) -> Progress:
         if (self._value("PRAGMA application_id"), self._value("PRAGMA user_version")) != (
-                APPLICATION_ID, FORMAT_VERSION):
+            APPLICATION_ID,
+            FORMAT_VERSION,
+        ):
             raise LogGap("another version wrote them")
         value, crc = self._db.execute("SELECT value, crc FROM progress").fetchone() or (None, None)
         if not isinstance(value, bytes) or zlib.crc32(value) != crc:

@@ -48,8 +48,9 @@ class Unreferenced:
 class UnreferencedCounter:
     """Asks members for their counts, and answers for this member. `seed` is the file that was written at its join."""
 
-    def __init__(self, me: str, links: PeerLinks, machine: Machine, storage: SegmentStore, read_index: ReadIndex,
-                 seed: Path) -> None:
+    def __init__(
+        self, me: str, links: PeerLinks, machine: Machine, storage: SegmentStore, read_index: ReadIndex, seed: Path
+    ) -> None:
         self._me, self._links, self._machine, self._storage = me, links, machine, storage
         self._read_index, self._seed = read_index, seed
         self._turn = trio.Lock()
@@ -65,8 +66,11 @@ class UnreferencedCounter:
 
         async def ask(member: str) -> None:
             try:
-                answer = await (self._answer(member, question) if member == self._me else
-                                self._links.request(member, OPERATION, question, timeout_s=COUNT_LIMIT_S))
+                answer = await (
+                    self._answer(member, question)
+                    if member == self._me
+                    else self._links.request(member, OPERATION, question, timeout_s=COUNT_LIMIT_S)
+                )
                 found[member] = Unreferenced(*(int(answer[field.name]) for field in fields(Unreferenced)))
             except (RaftmftError, OSError, KeyError, TypeError, ValueError):
                 return
@@ -98,8 +102,11 @@ class UnreferencedCounter:
 
     def _former_segments(self) -> set[str]:
         joined_ns = self._seed.stat().st_mtime_ns
-        return {path.name for path in Path(self._storage.directory).iterdir()
-                if (started := _STARTED.match(path.name)) and int(started[1], 16) < joined_ns}
+        return {
+            path.name
+            for path in Path(self._storage.directory).iterdir()
+            if (started := _STARTED.match(path.name)) and int(started[1], 16) < joined_ns
+        }
 
     def _mark_contents(self, tables: list[Marks]) -> list[bytes]:
         """Marks the chunks that manifests list directly, and returns the index chunks. Runs in a thread."""

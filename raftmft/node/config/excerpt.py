@@ -63,12 +63,24 @@ def _used_by(step: Step) -> list[str]:
 
 def is_near_a_limit(db: sqlite3.Connection, keys: Iterable[tuple[str, bytes, bytes]]) -> bool:
     """Returns whether MAX_STEPS more items might exceed a limit, in total or under one of these keys of `lookups`."""
-    totals = {"rules": rules.MAX_RULES, "connections": connections.MAX_CONNECTIONS, "pull_jobs": jobs.MAX_JOBS,
-              "expectations": expectations.MAX_EXPECTATIONS, "policies": retention.MAX_POLICIES, "bans": bans.MAX_BANS}
-    if any(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] + MAX_STEPS > limit
-           for table, limit in totals.items()):
+    totals = {
+        "rules": rules.MAX_RULES,
+        "connections": connections.MAX_CONNECTIONS,
+        "pull_jobs": jobs.MAX_JOBS,
+        "expectations": expectations.MAX_EXPECTATIONS,
+        "policies": retention.MAX_POLICIES,
+        "bans": bans.MAX_BANS,
+    }
+    if any(
+        db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] + MAX_STEPS > limit for table, limit in totals.items()
+    ):
         return True
     alike = {"rule": rules.MAX_ALIKE, "expectation": expectation_store.MAX_ALIKE, "job": jobs.MAX_JOBS_PER_CONNECTION}
-    return any(db.execute("SELECT 1 FROM lookups WHERE kind = ? AND scope = ? AND prefix = ? LIMIT 1 OFFSET ?",
-                          (kind, scope, prefix, alike[kind] - MAX_STEPS)).fetchone()
-               for kind, scope, prefix in keys if kind in alike and b"\0" in scope)  # a scope of one part has no limit
+    return any(
+        db.execute(
+            "SELECT 1 FROM lookups WHERE kind = ? AND scope = ? AND prefix = ? LIMIT 1 OFFSET ?",
+            (kind, scope, prefix, alike[kind] - MAX_STEPS),
+        ).fetchone()
+        for kind, scope, prefix in keys
+        if kind in alike and b"\0" in scope
+    )  # a scope of one part has no limit

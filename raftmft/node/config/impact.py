@@ -11,8 +11,13 @@ from raftmft.text.display import counted
 
 MAX_NAMED = 5
 MAX_LINES = 50
-SHAPE = {"losses": [{"kind": str, "count": int, "bytes": int}], "lines": [str], "warnings": [str], "refusal": str,
-         "needs_confirmation": bool}
+SHAPE = {
+    "losses": [{"kind": str, "count": int, "bytes": int}],
+    "lines": [str],
+    "warnings": [str],
+    "refusal": str,
+    "needs_confirmation": bool,
+}
 _NOUNS = {
     "files": ("file", "files"),
     "versions": ("former version", "former versions"),
@@ -62,9 +67,13 @@ class Impact:
 
     def document(self) -> dict[str, Any]:
         """Returns the API's answer, of the form SHAPE."""
-        return {"losses": [{"kind": kind, "count": one.number, "bytes": one.size} for kind, one in self.losses.items()],
-                "lines": _bounded(self.lines), "warnings": _bounded(self.warnings), "refusal": self.refusal,
-                "needs_confirmation": bool(self.losses or self.warnings)}
+        return {
+            "losses": [{"kind": kind, "count": one.number, "bytes": one.size} for kind, one in self.losses.items()],
+            "lines": _bounded(self.lines),
+            "warnings": _bounded(self.warnings),
+            "refusal": self.refusal,
+            "needs_confirmation": bool(self.losses or self.warnings),
+        }
 
 
 def some_of(names: Iterable[str]) -> str:

@@ -61,8 +61,11 @@ def _canonical(option: Option, value: Any) -> str:
 
 
 _FIELDS: Fields = {
-    key.replace(".", "_"): (Annotated[Any, PlainValidator(partial(_canonical, option)), WithJsonSchema(_VALUE)],
-                            Field(option.default, alias=key, description=f"{option.help} ({option.allowed})"))
-    for key, option in OPTIONS.items()}
+    key.replace(".", "_"): (
+        Annotated[Any, PlainValidator(partial(_canonical, option)), WithJsonSchema(_VALUE)],
+        Field(option.default, alias=key, description=f"{option.help} ({option.allowed})"),
+    )
+    for key, option in OPTIONS.items()
+}
 OptionValues = create_model("Options", __base__=Resource, **_FIELDS)
 OptionValues.unknown = "there is no option"

@@ -144,8 +144,9 @@ class Plan:
         """Returns a section of the document; an empty one if it is absent."""
         return table(self.document.get(name), name)
 
-    def entries(self, section: str, kind: str, present: Container[str],
-                canonical: Callable[[str], str]) -> dict[str, Fields | None]:
+    def entries(
+        self, section: str, kind: str, present: Container[str], canonical: Callable[[str], str]
+    ) -> dict[str, Fields | None]:
         """Returns the section's entries by canonical name. The fields of one that `only_new` skips are None."""
         found: dict[str, Fields | None] = {}
         for given, fields in self.section(section).items():
@@ -201,4 +202,7 @@ def _difference(name: str, old: Any, new: Any, text: Callable[[str, Any], str]) 
         return f"{name} from {text(name, old)} to {text(name, new)}"
     return f"{name} " + ", ".join(
         f"{word} {parse_key_line(item)[1] if name == 'keys' else text(name, [item])}"
-        for word, these, others in (("without", old, new), ("with", new, old)) for item in these if item not in others)
+        for word, these, others in (("without", old, new), ("with", new, old))
+        for item in these
+        if item not in others
+    )

@@ -1,5 +1,4 @@
-"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/identity/plans.py).
-"""
+"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/identity/plans.py)."""
 
 from __future__ import annotations
 
@@ -43,8 +42,15 @@ Start = PlanStart | PlanStartStaged
 _CONTINUES = "the changes are in progress, and the leader will finish them; check the result in a moment"
 
 
-async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.Step], actor: str, *,
-                   dry_run: bool = False, on_encoded: Callable[[], None] = lambda: None) -> list[int]:
+async def run_plan(
+    epoch: Epoch,
+    state: ReplicatedState,
+    steps: Iterable[plans.Step],
+    actor: str,
+    *,
+    dry_run: bool = False,
+    on_encoded: Callable[[], None] = lambda: None,
+) -> list[int]:
     """Applies all of `steps` in order, or none, and returns the sessions that ended. With `dry_run` it only raises what
     applying them would. `on_encoded` is called once the steps of a long plan are no longer kept as objects.
 
@@ -63,8 +69,11 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
     await epoch.barrier()
     level = state.machine.settings.level
     steps = [for_level(step, level) if isinstance(step, Change) else step async for step in walk.over(steps)]
-    sizes = {change[:3]: state.machine.config_changes.names_removed(change)
-             async for change in walk.over(changes, 2) if change.verb == "remove"}
+    sizes = {
+        change[:3]: state.machine.config_changes.names_removed(change)
+        async for change in walk.over(changes, 2)
+        if change.verb == "remove"
+    }
     lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])
@@ -130,9 +139,11 @@ def _rehearse(path: str, staging: Sequence[Stage], start: Start, names: set[str]
     _apply_to_copy(path, staging, start, None)
 
 
-def _apply_to_copy(path: str, staging: Sequence[Stage], start: Start,
-                   names: set[str] | None) -> list[tuple[str, bytes, bytes]]:
+def _apply_to_copy(
+    path: str, staging: Sequence[Stage], start: Start, names: set[str] | None
+) -> list[tuple[str, bytes, bytes]]:
     """Returns the keys that the plan adds to the `lookups` of an excerpt."""
+
     def apply(command: Command) -> Outcome:
         copy.catalog.rows("DELETE FROM audit")  # the records of a large plan would take tens of megabytes
         stamp_ms = min(copy.now_ms, now_ms())  # the clocks may have been set back

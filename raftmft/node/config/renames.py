@@ -19,8 +19,10 @@ def check_no_rename_undone(plan: Plan, stored: object, wanted: object) -> None:
     for old in sorted(after - before):
         for new in plan.stored.view.account_names.holders(old)[1:]:
             if new in before - after and not {old, new} <= plan.section("users").keys():
-                raise ValueError(f"the user {old} was renamed to {new}; use that name throughout the file, or list "
-                                 "both under users if this change is intended")
+                raise ValueError(
+                    f"the user {old} was renamed to {new}; use that name throughout the file, or list "
+                    "both under users if this change is intended"
+                )
 
 
 def _words(value: object) -> Iterator[str]:

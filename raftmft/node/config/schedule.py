@@ -10,5 +10,6 @@ from raftmft.node.config.common.form import Form
 from raftmft.node.config.common.values import SCALAR, STRINGS, from_text
 from raftmft.node.runtime.schedules import MAX_SCHEDULE_CHARS, schedule_of
 
-ScheduleText = Annotated[str, Field(max_length=MAX_SCHEDULE_CHARS), from_text(schedule_of, SCALAR, STRINGS),
-                         Form(emptied="none")]
+ScheduleText = Annotated[
+    str, Field(max_length=MAX_SCHEDULE_CHARS), from_text(schedule_of, SCALAR, STRINGS), Form(emptied="none")
+]

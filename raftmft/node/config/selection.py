@@ -39,8 +39,11 @@ def path_of(text: str) -> str:
 
 
 SelectedPath = Annotated[values.Text, values.from_text(path_of, values.SCALAR), Form(emptied="none")]
-Exclusions = Annotated[list[values.Text], Form(emptied="none"),
-                       values.from_texts(lambda texts: [] if texts == ["none"] else checked_exclusions(texts))]
+Exclusions = Annotated[
+    list[values.Text],
+    Form(emptied="none"),
+    values.from_texts(lambda texts: [] if texts == ["none"] else checked_exclusions(texts)),
+]
 
 
 def check_level(spec: Fields, level: int) -> None:
@@ -55,8 +58,11 @@ def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, 
     path, exclude = spec.get(PATH, ""), spec.get(EXCLUDE, ())
     is_absolute = path.startswith("/")
     if is_absolute and folders and not any(f"{path}/".startswith(f"{folder}/") for folder in folders):
-        remedy = ("remove one of the two conditions" if path.startswith("/:") else
-                  f"for a directory in that folder, write {clipped(path[1:])} without the leading slash")
+        remedy = (
+            "remove one of the two conditions"
+            if path.startswith("/:")
+            else f"for a directory in that folder, write {clipped(path[1:])} without the leading slash"
+        )
         yield f"the path {clipped(path)} is not in {clipped(', '.join(folders))}, so no file can match; {remedy}", PATH
     trees = folders or [f"/{user}" for user in spec.get("users", [spec.get("user", "")])]
     directory = path or (trees[0] if len(trees) == 1 else "")
@@ -71,8 +77,10 @@ def mistaken_exclusions(directory: str, names: str, exclude: Sequence[str]) -> I
         for depth in range(len(parts) - 1, 0, -1):
             start = "/" + "/".join(parts[:depth]).lower()
             if selected.endswith(start) or (one.startswith("/") and directory[:1] != "/" and start.endswith(selected)):
-                yield (f"the exclusion {one} must start at the selected directory, so write /{'/'.join(parts[depth:])}"
-                       f"; for a subdirectory that is also named {parts[depth - 1]}, replace one letter of it with '?'")
+                yield (
+                    f"the exclusion {one} must start at the selected directory, so write /{'/'.join(parts[depth:])}"
+                    f"; for a subdirectory that is also named {parts[depth - 1]}, replace one letter of it with '?'"
+                )
         if one.startswith("/:"):
             yield f"the exclusion {one} must start at the selected directory, like /old"
         elif one.lower() in ("*", "**", "/*", "/**", "**/*", names.lower()):

@@ -67,13 +67,16 @@ class Stored:
 
     def names(self, kind: str) -> Mapping[str, bool]:
         """Returns the names of the users, groups, folders or directories, as keys."""
-        return OnDemand(lambda name: self.catalog.has(kind, name) or None,
-                        lambda: dict.fromkeys(self.catalog.names(kind), True))
+        return OnDemand(
+            lambda name: self.catalog.has(kind, name) or None, lambda: dict.fromkeys(self.catalog.names(kind), True)
+        )
 
     def _pairs(self, key: str, value: str, source: str) -> Mapping[str, Any]:
         select = f"SELECT {key}, {value} FROM {source}"
-        return OnDemand(lambda name: dict(self.view.rows(f"{select} AND {key} = ?", name)).get(name),
-                        lambda: dict(self.view.rows(f"{select} ORDER BY {key}")))
+        return OnDemand(
+            lambda name: dict(self.view.rows(f"{select} AND {key} = ?", name)).get(name),
+            lambda: dict(self.view.rows(f"{select} ORDER BY {key}")),
+        )
 
     @cached_property
     def option_rows(self) -> tuple[OptionRow, ...]:
@@ -92,8 +95,11 @@ class Stored:
         Other such defaults turn a protection off, so they are not carried into a new cluster
         (server/documents/left_out.py).
         """
-        return {row.key: row.value for row in self.option_rows
-                if row.key == INLINE_KEY and not row.is_set and row.value != OPTIONS[row.key].default}
+        return {
+            row.key: row.value
+            for row in self.option_rows
+            if row.key == INLINE_KEY and not row.is_set and row.value != OPTIONS[row.key].default
+        }
 
     @cached_property
     def seeds(self) -> Mapping[str, bytes]:
@@ -106,8 +112,10 @@ class Stored:
         return OnDemand(RuleStore(self.catalog).read, self._all_rules)
 
     def _all_rules(self) -> dict[str, Rule]:
-        rows = self.view.rows("SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) "
-                              "ORDER BY name", level=AUTOMATION)
+        rows = self.view.rows(
+            "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name",
+            level=AUTOMATION,
+        )
         return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
 
     @cached_property
@@ -127,8 +135,9 @@ class Stored:
 
     def _policy(self, path: str) -> Policy | None:
         kind, name = owner_of(path)
-        trees = self.view.rows(f"SELECT {'uid FROM users' if kind == USER else 'id FROM folders'} WHERE name = ?", name,
-                               level=AUTOMATION)
+        trees = self.view.rows(
+            f"SELECT {'uid FROM users' if kind == USER else 'id FROM folders'} WHERE name = ?", name, level=AUTOMATION
+        )
         policy = self.view.policies.get(trees[0][0]) if trees else None
         return policy if policy and policy.path == path and policy.terms != OFF else None
 
@@ -144,7 +153,7 @@ class Stored:
 
     def revocations(self, fingerprint: str) -> set[str]:
         """Returns what is revoked for an authority's key, also if that authority was removed."""
-        return {what for what, in self.view.rows("SELECT what FROM revoked_proofs WHERE authority = ?", fingerprint)}
+        return {what for (what,) in self.view.rows("SELECT what FROM revoked_proofs WHERE authority = ?", fingerprint)}
 
     @cached_property
     def bans(self) -> Mapping[str, str]:
@@ -165,7 +174,9 @@ class Stored:
     @cached_property
     def own_seeds(self) -> set[str]:
         """The users who have turned on their second factor themselves, and may turn it off."""
-        return {name for name, in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=WEB_ACCESS)}
+        return {
+            name for (name,) in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=WEB_ACCESS)
+        }
 
     @cached_property
     def receiver(self) -> Receiver | None:

@@ -33,13 +33,18 @@ class Grant(Resource):
     at: _Path = Field("", description="the mount point, which is the path at which the user or group sees the folder")
     path: _Path = Field("", description="the path inside the folder to which the rights apply")
     rights: Annotated[Text, values.from_text(spelling.rights_of, values.STRINGS), Form("rights")] = Field(
-        description=f"a comma-separated list of rights: {', '.join(rights.WORDS | rights.SETS)}")
+        description=f"a comma-separated list of rights: {', '.join(rights.WORDS | rights.SETS)}"
+    )
     subdirectory: _Path = Field("", description="mount only this directory of the folder, like /{user}")
 
     def canonical(self) -> Fields:
         """Always has `at` and `path`; has `subdirectory` only if that is not the whole folder."""
-        grant = {"folder": self.folder, "at": self.at or spelling.tidy_path(self.folder), "path": self.path or "/",
-                 "rights": self.rights}
+        grant = {
+            "folder": self.folder,
+            "at": self.at or spelling.tidy_path(self.folder),
+            "path": self.path or "/",
+            "rights": self.rights,
+        }
         return grant if self.subdirectory in ("", "/") else grant | {SUBDIRECTORY: self.subdirectory}
 
 
@@ -54,8 +59,14 @@ class _Tenant(Resource):
         if "grants" in fields:
             fields["grants"].sort(key=lambda grant: (grant["at"], grant["path"]))
         try:
-            check(cls.kind, {name: value for name, value in fields.items()
-                             if name in defaults and not isinstance(value, Reference)})
+            check(
+                cls.kind,
+                {
+                    name: value
+                    for name, value in fields.items()
+                    if name in defaults and not isinstance(value, Reference)
+                },
+            )
         except Refuse as refusal:
             raise ValueError(str(refusal)) from None
         return fields
@@ -120,13 +131,15 @@ _TYPES: dict[str, Any] = {
     "link_protection": Annotated[Text, values.limit_text(str.lower), Form(emptied="none")],
     "totp_required": Annotated[Flag, Form(otherwise="--totp-optional")],
     "totp_exempt": Annotated[Flag, Form(otherwise="--no-totp-exempt"), ADVANCED],
-    "trash_s": Annotated[int, Field(ge=0), values.from_text(spelling.period_of),
-                         Form("duration", option="--trash {}", emptied="off")],
+    "trash_s": Annotated[
+        int, Field(ge=0), values.from_text(spelling.period_of), Form("duration", option="--trash {}", emptied="off")
+    ],
     "self_service_off": Annotated[Flag, Form(otherwise="--self-service-on"), ADVANCED],
     "keeps_managers": Annotated[Flag, Form(otherwise="--excludes-managers"), ADVANCED],
     "ftp_certificates": Annotated[Text, values.limit_text(fingerprints_of), Form(emptied="none"), ADVANCED],
-    "ftp_accepted_certificates": Annotated[Text, values.limit_text(lambda text: "".join(text.split())),
-                                           Form(emptied="none"), ADVANCED],
+    "ftp_accepted_certificates": Annotated[
+        Text, values.limit_text(lambda text: "".join(text.split())), Form(emptied="none"), ADVANCED
+    ],
     "ftp_certificate_required": Annotated[Flag, Form(otherwise="--ftp-certificate-optional"), ADVANCED],
     "ftp_allow_unclean_close": Annotated[Flag, Form(otherwise="--ftp-require-clean-close"), ADVANCED],
     "ftp_raw_names": Annotated[Flag, Form(otherwise="--ftp-utf8-names"), ADVANCED],
@@ -136,8 +149,9 @@ _TYPES: dict[str, Any] = {
 
 
 def _model(kind: str) -> type[Resource]:
-    fields: Fields = {name: (_TYPES[name], Field(default, description=TERMS[name].help))
-                      for name, default in DEFAULTS[kind].items()}
+    fields: Fields = {
+        name: (_TYPES[name], Field(default, description=TERMS[name].help)) for name, default in DEFAULTS[kind].items()
+    }
     model = create_model(kind.title(), __base__=_Tenant, **fields)
     model.kind, model.unknown = kind, f"a {kind} has no"
     return model
@@ -145,13 +159,23 @@ def _model(kind: str) -> type[Resource]:
 
 MODELS = {kind: _model(kind) for kind in (FOLDER, GROUP, USER)}
 User = MODELS[USER]
-_HashOrReference = Annotated[Any, PlainValidator(_hash_or_reference),
-                             WithJsonSchema({"anyOf": [values.STRING, values.REFERENCE]})]
-_SecondFactor = Annotated[Any, PlainValidator(_second_factor),
-                          WithJsonSchema({"anyOf": [values.REFERENCE, {"type": "boolean"}, values.FLAG_WORDS]})]
+_HashOrReference = Annotated[
+    Any, PlainValidator(_hash_or_reference), WithJsonSchema({"anyOf": [values.STRING, values.REFERENCE]})
+]
+_SecondFactor = Annotated[
+    Any,
+    PlainValidator(_second_factor),
+    WithJsonSchema({"anyOf": [values.REFERENCE, {"type": "boolean"}, values.FLAG_WORDS]}),
+]
 _IN_FILE: Fields = {
     "password_hash": (_HashOrReference, Field("", description="the password's hash; omit it to keep the password")),
-    "totp": (_SecondFactor, Field(None, description="a reference to the seed of one-time codes, or whether a code is "
-                                                    "required; omit it to keep the current second factor")),
+    "totp": (
+        _SecondFactor,
+        Field(
+            None,
+            description="a reference to the seed of one-time codes, or whether a code is "
+            "required; omit it to keep the current second factor",
+        ),
+    ),
 }
 UserInFile = create_model("User", __base__=User, **_IN_FILE)

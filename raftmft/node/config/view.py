@@ -83,6 +83,7 @@ def open_view(path: str) -> Iterator[StateView]:
 
 def interrupt_on_cancel(db: sqlite3.Connection) -> None:
     """Makes a query in this trio thread raise sqlite3.Error once the task that awaits the thread is cancelled."""
+
     def is_cancelled() -> bool:
         try:
             trio.from_thread.check_cancelled()
@@ -98,6 +99,7 @@ async def read_view(path: str, work: Callable[[StateView], T]) -> T:
 
     Cancellation interrupts a long query. Raises RaftmftError if the state cannot be read.
     """
+
     def run() -> T:
         try:
             with open_view(path) as view:

@@ -33,8 +33,10 @@ _FRAGILE = re.compile("[\x7f-\xa0\u2028\u2029\ufeff\ufffe\uffff]")
 class _Loader(_SafeLoader):
     """Leaves text as it is: the user `no` is not False, nor `007` seven. The node knows what each field is."""
 
-    yaml_implicit_resolvers = {first: [one for one in resolvers if one[0].endswith((":merge", ":null"))]
-                               for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()}
+    yaml_implicit_resolvers = {
+        first: [one for one in resolvers if one[0].endswith((":merge", ":null"))]
+        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+    }
 
 
 class _Dumper(_SafeDumper):
@@ -124,15 +126,21 @@ def _measure(text: str) -> None:
             total += value.size
         elif isinstance(event, yaml.AliasEvent):
             if event.anchor not in anchors:
-                raise _problem(event, f"*{clipped(str(event.anchor), 64)} is not an alias of an earlier, complete "
-                                      "value; put quotes around text that begins with *")
+                raise _problem(
+                    event,
+                    f"*{clipped(str(event.anchor), 64)} is not an alias of an earlier, complete "
+                    "value; put quotes around text that begins with *",
+                )
             value = anchors[event.anchor]
             total += value.size
         else:
             continue
         if total > limit:
-            raise _problem(event, f"with its aliases written out, the file is over {limit >> 20} MiB; use fewer "
-                                  "aliases, or apply it in parts")
+            raise _problem(
+                event,
+                f"with its aliases written out, the file is over {limit >> 20} MiB; use fewer "
+                "aliases, or apply it in parts",
+            )
         if value.anchor is not None:
             anchors[value.anchor] = value
         _add_child(parents[-1], value, event)

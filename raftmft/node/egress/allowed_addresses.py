@@ -65,10 +65,11 @@ def objection(text: str, own: Collection[str] = ()) -> str:
 
 async def addresses_of(host: str) -> list[str]:
     """Returns at least one address of the host, without checking them. Raises Failed if it has none."""
-    addresses = (await lookups.current(host))[:dialer.MAX_ADDRESSES]
+    addresses = (await lookups.current(host))[: dialer.MAX_ADDRESSES]
     if not addresses:
-        raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings",
-                     unavailable=True)
+        raise Failed(
+            f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings", unavailable=True
+        )
     return addresses
 
 
@@ -85,16 +86,19 @@ async def resolve(machine: Machine, settings: Settings, host: str, port: int) ->
     return addresses
 
 
-async def check(machine: Machine, settings: Settings, host: str, port: int, addresses: Sequence[str], *,
-                has_proxy: bool = False) -> None:
+async def check(
+    machine: Machine, settings: Settings, host: str, port: int, addresses: Sequence[str], *, has_proxy: bool = False
+) -> None:
     """Raises Refused if any of the host's addresses is refused. With a proxy, members' names may go unanswered."""
     if not addresses or is_listed(machine, host, port):
         return
     own = await _own(machine, settings, port, has_proxy)
     for address in addresses:
         if why := objection(address, own):
-            raise Refused(f"{address_text(canonical_host(host), port)} is {why}; if that is intended, add it to "
-                          f"{HOSTS_KEY} with raftmft config set")
+            raise Refused(
+                f"{address_text(canonical_host(host), port)} is {why}; if that is intended, add it to "
+                f"{HOSTS_KEY} with raftmft config set"
+            )
 
 
 def are_local(addresses: Sequence[str]) -> bool:
@@ -107,15 +111,17 @@ async def connect(machine: Machine, settings: Settings, host: str, port: int) ->
     return await dial(host, port, await resolve(machine, settings, host, port))
 
 
-async def dial(host: str, port: int, addresses: Sequence[str], *,
-               limits_s: tuple[float, float] = dialer.LIMITS_S) -> trio.SocketStream:
+async def dial(
+    host: str, port: int, addresses: Sequence[str], *, limits_s: tuple[float, float] = dialer.LIMITS_S
+) -> trio.SocketStream:
     """Like `connect`, for addresses that have been checked or need no check."""
     failure: OSError = TimeoutError()
     for address, limit_s in dialer.attempts(addresses, limits_s):
         try:
             with ExitStack() as on_failure, trio.fail_after(limit_s):
                 sock = on_failure.enter_context(
-                    trio.socket.from_stdlib_socket(dialer.new_socket(address, socket.socket)))
+                    trio.socket.from_stdlib_socket(dialer.new_socket(address, socket.socket))
+                )
                 await sock.connect((address, port))
                 stream = trio.SocketStream(sock)
                 on_failure.pop_all()

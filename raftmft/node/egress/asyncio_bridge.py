@@ -115,8 +115,11 @@ class _Loop(asyncio.SelectorEventLoop):
                 is_connected = True
                 transport, protocol = await super().create_connection(factory, sock=plain, **how)
             except OSError as error:
-                self.last_error = (f"{server}: {allowed_addresses.reason(error)}" if is_connected
-                                   else dialer.why_unreachable(server, error))
+                self.last_error = (
+                    f"{server}: {allowed_addresses.reason(error)}"
+                    if is_connected
+                    else dialer.why_unreachable(server, error)
+                )
             else:
                 self.transports.append(transport)
                 self.last_error = ""
@@ -125,8 +128,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
     def _socket(self, address: str) -> _Socket:
         if len(self.sockets) >= MAX_CONNECTIONS:
-            self.refusal = (self.refusal or self.last_error
-                            or "the server keeps closing the connection; see its log")
+            self.refusal = self.refusal or self.last_error or "the server keeps closing the connection; see its log"
             raise ConnectionError
         self.sockets.append(made := dialer.new_socket(address, _Socket))
         made.count = self._count
@@ -225,17 +227,27 @@ def idle_loops() -> IdleLoops:
 
 def not_installed(library: str, settings: Settings) -> Failed:
     """Returns the error for an optional library that this host lacks."""
-    return Failed(f"{library} is not installed on {settings.name}; install raftmft there with the extra [queues]",
-                  is_local=True)
+    return Failed(
+        f"{library} is not installed on {settings.name}; install raftmft there with the extra [queues]", is_local=True
+    )
 
 
-async def run(machine: Machine, settings: Settings, library: str, where: str, operation: Operation,
-              login: Hashable, account: Hashable = None, max_sessions: int = 0) -> None:
+async def run(
+    machine: Machine,
+    settings: Settings,
+    library: str,
+    where: str,
+    operation: Operation,
+    login: Hashable,
+    account: Hashable = None,
+    max_sessions: int = 0,
+) -> None:
     """Runs the operation. `login` has all that its session depends on. With `max_sessions`, this node has no more
     sessions of the `account`, including those that are idle or are being closed.
 
     Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards.
     """
+
     def work() -> None:
         logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # The event reports the failure, without secrets.
         if kept := trio.from_thread.run_sync(idle.take, key):
@@ -266,8 +278,9 @@ async def run(machine: Machine, settings: Settings, library: str, where: str, op
         except ImportError:
             raise not_installed(library, settings) from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
-            raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}",
-                         unavailable=True) from None
+            raise Failed(
+                loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}", unavailable=True
+            ) from None
         finally:
             if not is_kept:
                 loop.end()

@@ -39,8 +39,9 @@ RETRY_S = 60.0
 class Program:
     """One command, and its latest result. `run` raises Failed."""
 
-    def __init__(self, command: str, run: Callable[[Sequence[str]], Awaitable[running.Ran]], *,
-                 limit_s: float = MAX_RUN_S) -> None:
+    def __init__(
+        self, command: str, run: Callable[[Sequence[str]], Awaitable[running.Ran]], *, limit_s: float = MAX_RUN_S
+    ) -> None:
         self._words, self._run = credentials.words_of(command), run
         self._limit_s = limit_s
         self._lock = trio.Lock()
@@ -81,8 +82,10 @@ class Program:
             with trio.fail_after(self._limit_s):
                 ran = await self._run(self._words)
         except trio.TooSlowError:
-            raise Failed(f"{name} did not finish within {self._limit_s:g} s and was killed; check that it asks for "
-                         "no input and can reach its service") from None
+            raise Failed(
+                f"{name} did not finish within {self._limit_s:g} s and was killed; check that it asks for "
+                "no input and can reach its service"
+            ) from None
         except Failed as failure:
             raise Failed(f"the credential process failed: {failure}") from None
         if ran.status:
@@ -105,6 +108,7 @@ def allowed(settings: Settings, command: str) -> Program:
 
 def answers(settings: Settings) -> dict[str, Callable[..., Awaitable[Any]]]:
     """Returns the answer to the question of a child process that needs credentials."""
+
     async def answer(command: str, refused: str) -> tuple[Any, ...]:
         return astuple(await allowed(settings, command).get(refused))
 

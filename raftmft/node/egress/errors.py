@@ -18,9 +18,18 @@ class Failed(Exception):
     member then tries, as it does if the destination is `unavailable` before the login (node/runtime/failover.py).
     """
 
-    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "",
-                 unavailable: bool = False, bad_input: bool = False, login_refused: bool = False,
-                 is_local: bool = False) -> None:
+    def __init__(
+        self,
+        text: str,
+        *,
+        final: bool = False,
+        retry_after_s: float = 0,
+        answer: str = "",
+        unavailable: bool = False,
+        bad_input: bool = False,
+        login_refused: bool = False,
+        is_local: bool = False,
+    ) -> None:
         super().__init__(text)
         self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
         self.unavailable, self.login_refused = unavailable or login_refused, login_refused

@@ -49,8 +49,11 @@ class Answer:
     @property
     def may_be_from_proxy(self) -> bool:
         """A proxy adds Via to the responses that it passes on. Squid also adds it to its own errors."""
-        return bool(self.forwarder) and ("via" not in self.headers or "x-squid-error" in self.headers
-                                         or "error=" in self.headers.get("proxy-status", ""))
+        return bool(self.forwarder) and (
+            "via" not in self.headers
+            or "x-squid-error" in self.headers
+            or "error=" in self.headers.get("proxy-status", "")
+        )
 
     @property
     def status_text(self) -> str:
@@ -87,8 +90,13 @@ def check_url(url: str) -> SplitResult:
     """Validates an HTTP or HTTPS URL and returns its parts. Raises ValueError."""
     with suppress(ValueError, ConfigError):
         parts = urlsplit(url)
-        if (parts.scheme in _PORTS and host_of(parts.hostname or "") and parts.port != 0 and "@" not in parts.netloc
-                and not re.search(r"[\x00-\x1f#\\]", url)):
+        if (
+            parts.scheme in _PORTS
+            and host_of(parts.hostname or "")
+            and parts.port != 0
+            and "@" not in parts.netloc
+            and not re.search(r"[\x00-\x1f#\\]", url)
+        ):
             return parts
     raise ValueError("url must look like https://HOST[:PORT]/path, with no password or placeholder before the path")
 
@@ -98,10 +106,21 @@ def header_text(text: str) -> str:
     return quote(text, safe="/:@")
 
 
-async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
-                  body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
-                  proxy: Proxy | None = None, may_forward: bool = False, is_repeatable: bool = False,
-                  connected: Callable[[], None] = lambda: None) -> Answer:
+async def request(
+    machine: Machine,
+    settings: Settings,
+    method: str,
+    url: str,
+    headers: Mapping[str, str],
+    body: bytes | AsyncIterable[bytes],
+    *,
+    ca: str = "",
+    most_bytes: int = MAX_BODY_BYTES,
+    proxy: Proxy | None = None,
+    may_forward: bool = False,
+    is_repeatable: bool = False,
+    connected: Callable[[], None] = lambda: None,
+) -> Answer:
     """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
 
     A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
@@ -116,8 +135,11 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
     has_tls = parts.scheme == "https"
     try:
-        route = await (proxies.route_through(proxy, machine, settings, host, port) if proxy else
-                       proxies.route(machine, settings, host, port))
+        route = await (
+            proxies.route_through(proxy, machine, settings, host, port)
+            if proxy
+            else proxies.route(machine, settings, host, port)
+        )
     except Failed as failure:
         failure.is_local = True
         raise
@@ -137,8 +159,9 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     try:
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
     except (h11.LocalProtocolError, UnicodeError):
-        raise Failed("a header contains characters that HTTP does not allow; correct it with raftmft rule set",
-                     final=True) from None
+        raise Failed(
+            "a header contains characters that HTTP does not allow; correct it with raftmft rule set", final=True
+        ) from None
     context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
     key = (parts.scheme, host, port, ca, route.proxy, frozenset(route.addresses))
     try:
@@ -165,16 +188,20 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     except trio.BrokenResourceError as error:
         raise Failed(f"{peer}: {allowed_addresses.reason(error)}", unavailable=True) from None
     except h11.RemoteProtocolError:
-        raise Failed(f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log",
-                     unavailable=True) from None
+        raise Failed(
+            f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log",
+            unavailable=True,
+        ) from None
     if forwarder and answer.status == 407:
-        raise Failed(str(forwarder.refusal(answer.status, parts.netloc)), retry_after_s=answer.retry_after_s,
-                     is_local=True)
+        raise Failed(
+            str(forwarder.refusal(answer.status, parts.netloc)), retry_after_s=answer.retry_after_s, is_local=True
+        )
     return replace(answer, forwarder=str(forwarder or ""))
 
 
-async def _exchange(link: keep_alive.Link, head: h11.Request, body: bytes | AsyncIterable[bytes], most_bytes: int, *,
-                    keeps: bool) -> Answer:
+async def _exchange(
+    link: keep_alive.Link, head: h11.Request, body: bytes | AsyncIterable[bytes], most_bytes: int, *, keeps: bool
+) -> Answer:
     stream, connection = link.stream, h11.Connection(h11.CLIENT)
     with ExitStack() as closing:
         closing.enter_context(link.plain.socket)

@@ -31,7 +31,8 @@ from raftmft.text.addresses import address_text
 _LOCAL_NAME = re.compile(
     r"(.+\.)?localhost|localhost\.localdomain|ip6-(localhost|loopback)"
     r"|metadata(\.google\.internal|\.goog)?|instance-data(\.ec2\.internal)?"
-    r"|(.+\.)?(0x[0-9a-f]*|[0-9]+)")  # URL parsers read a name that ends in a number as an IPv4 address
+    r"|(.+\.)?(0x[0-9a-f]*|[0-9]+)"
+)  # URL parsers read a name that ends in a number as an IPv4 address
 
 
 async def route(machine: Machine | None, settings: Settings, host: str, port: int) -> Route:
@@ -90,12 +91,14 @@ async def check_target(machine: Machine | None, settings: Settings, host: str, p
     if machine is not None and _LOCAL_NAME.fullmatch(name) and not allowed_addresses.is_listed(machine, host, port):
         raise allowed_addresses.Refused(
             f"the proxy could resolve {address_text(name, port)} to a loopback or metadata address; if that is "
-            f"intended, add it to {HOSTS_KEY} with raftmft config set")
+            f"intended, add it to {HOSTS_KEY} with raftmft config set"
+        )
     return []
 
 
-async def open_tunnel(stream: trio.SocketStream, proxy: Proxy, host: str, port: int, *,
-                      limit_s: float = MAX_HANDSHAKE_S) -> None:
+async def open_tunnel(
+    stream: trio.SocketStream, proxy: Proxy, host: str, port: int, *, limit_s: float = MAX_HANDSHAKE_S
+) -> None:
     """Does in the event loop what `dialer.reach` does after it has reached a proxy. Raises ProxyError."""
     handshake, target = proxy.handshake(host, port), address_text(host, port)
     with trio.move_on_after(limit_s):

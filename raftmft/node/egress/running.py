@@ -58,8 +58,14 @@ def check_program(program: str) -> None:
         raise ValueError("the program must be an absolute path like /usr/local/bin/import, without .. or placeholders")
 
 
-async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
-                      env: Mapping[str, str] | None = None, sink: Sink | None = None) -> Ran:
+async def run_allowed(
+    settings: Settings,
+    argv: Sequence[str],
+    stdin: AsyncIterable[bytes] | None = None,
+    *,
+    env: Mapping[str, str] | None = None,
+    sink: Sink | None = None,
+) -> Ran:
     """Like `run`, but only for a program in the setting `commands`, and as `command_user`."""
     return await _run_for(argv[0], settings, argv, stdin, env, sink)
 
@@ -67,16 +73,29 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
 async def check_allowed(settings: Settings, program: str) -> None:
     """Raises Failed unless `run_allowed` could start the program, which is not run."""
     if (await _run_for(program, settings, ["/bin/sh", "-c", _IS_EXECUTABLE, "sh", program], None, None, None)).status:
-        raise Failed(f"{program} or its interpreter is missing on {settings.name}, or {settings.command_user} may not "
-                     "run it; install it, and check its permissions", is_local=True)
+        raise Failed(
+            f"{program} or its interpreter is missing on {settings.name}, or {settings.command_user} may not "
+            "run it; install it, and check its permissions",
+            is_local=True,
+        )
 
 
-async def _run_for(program: str, settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None,
-                   env: Mapping[str, str] | None, sink: Sink | None) -> Ran:
+async def _run_for(
+    program: str,
+    settings: Settings,
+    argv: Sequence[str],
+    stdin: AsyncIterable[bytes] | None,
+    env: Mapping[str, str] | None,
+    sink: Sink | None,
+) -> Ran:
     user = settings.command_user
     if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
-        raise Failed(f'{settings.name} does not allow this program; add commands = ["{clipped(program)}"] to its '
-                     f"{FILE_NAME} and restart it", unavailable=True, is_local=True)
+        raise Failed(
+            f'{settings.name} does not allow this program; add commands = ["{clipped(program)}"] to its '
+            f"{FILE_NAME} and restart it",
+            unavailable=True,
+            is_local=True,
+        )
     try:
         account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
     except (KeyError, ValueError):
@@ -86,26 +105,40 @@ async def _run_for(program: str, settings: Settings, argv: Sequence[str], stdin:
     request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
     if os.geteuid() == 0:
         if not account:
-            raise Failed(f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system "
-                         f"{user}", unavailable=True, is_local=True)
+            raise Failed(
+                f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system {user}",
+                unavailable=True,
+                is_local=True,
+            )
         async with _start_supervisor(program) as supervisor:
             return await _communicate(supervisor, request | account, stdin, sink)
     if user != COMMAND_USER:
-        raise Failed(f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
-                     f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service", unavailable=True,
-                     is_local=True)
+        raise Failed(
+            f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
+            f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service",
+            unavailable=True,
+            is_local=True,
+        )
     try:
         supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
     except OSError:
-        raise Failed(f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
-                     "raftmft-command.socket (without systemd, set command_user to the node's own user)",
-                     unavailable=True, is_local=True) from None
+        raise Failed(
+            f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
+            "raftmft-command.socket (without systemd, set command_user to the node's own user)",
+            unavailable=True,
+            is_local=True,
+        ) from None
     with supervisor.socket:
         return await _communicate(supervisor, request, stdin, sink)
 
 
-async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,
-              sink: Sink | None = None) -> Ran:
+async def run(
+    argv: Sequence[str],
+    stdin: AsyncIterable[bytes] | None = None,
+    *,
+    env: Mapping[str, str] | None = None,
+    sink: Sink | None = None,
+) -> Ran:
     """Runs a program as the node's user, in "/". Raises Failed if it cannot start or writes too much.
 
     If there is a `sink`, it receives standard output, without a limit. An exception from `stdin` or `sink` is
@@ -128,9 +161,14 @@ async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
     with here:
         try:
             with there:
-                process = await trio.lowlevel.open_process(SUPERVISOR, stdin=there.fileno(), stdout=subprocess.DEVNULL,
-                                                           stderr=subprocess.DEVNULL, env=_ENVIRONMENT,
-                                                           start_new_session=True)
+                process = await trio.lowlevel.open_process(
+                    SUPERVISOR,
+                    stdin=there.fileno(),
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL,
+                    env=_ENVIRONMENT,
+                    start_new_session=True,
+                )
         except OSError as error:
             raise Failed(f"{program} cannot be started: {error.strerror}", unavailable=True, is_local=True) from None
         try:
@@ -159,8 +197,9 @@ async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], 
     return ours
 
 
-async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None,
-                       sink: Sink | None) -> Ran:
+async def _communicate(
+    supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None, sink: Sink | None
+) -> Ran:
     program = request["args"][0]
     output, errors, end = bytearray(), bytearray(), bytearray()
 
@@ -180,8 +219,9 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
             if sink:
                 await sink(bytes(piece))
             elif len(into) + len(piece) > MAX_OUTPUT_BYTES:
-                raise Failed(f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; reduce its "
-                             "output")
+                raise Failed(
+                    f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; reduce its output"
+                )
             else:
                 into += piece
 

@@ -29,8 +29,9 @@ def main() -> None:
     stdin, stdout, stderr, feed = descriptors
     try:
         request = json.loads(requests.readline())
-        program = subprocess.Popen(**request, stdin=stdin, stdout=stdout, stderr=stderr, cwd="/",
-                                   start_new_session=True)
+        program = subprocess.Popen(
+            **request, stdin=stdin, stdout=stdout, stderr=stderr, cwd="/", start_new_session=True
+        )
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", "") or str(error)
         if isinstance(error, FileNotFoundError) and os.path.isfile(request["args"][0]):

@@ -41,8 +41,11 @@ class Ballast:
                 return
             self._path.unlink()
             if free <= floor:
-                log.error("the disk is completely full, so %s was deleted to let clients delete files; free some space",
-                          self._path, extra=fields(file=self._path))
+                log.error(
+                    "the disk is completely full, so %s was deleted to let clients delete files; free some space",
+                    self._path,
+                    extra=fields(file=self._path),
+                )
 
     def _is_complete(self, floor: int) -> bool:
         try:

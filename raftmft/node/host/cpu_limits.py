@@ -43,9 +43,15 @@ class CpuLimits:
         elapsed_s, self._sampled_at = now - self._sampled_at, now
 
         def tightest(kind: str) -> Usage:
-            return max((Usage(max(0.0, min(1.0, (new - old) / elapsed_s)), zlib.crc32((self._boot_id + limit).encode()))
-                        for limit, counters in self._counters.items() if limit.startswith(kind)
-                        for new, old in zip(counters, before.get(limit, ()), strict=False)), default=Usage())
+            return max(
+                (
+                    Usage(max(0.0, min(1.0, (new - old) / elapsed_s)), zlib.crc32((self._boot_id + limit).encode()))
+                    for limit, counters in self._counters.items()
+                    if limit.startswith(kind)
+                    for new, old in zip(counters, before.get(limit, ()), strict=False)
+                ),
+                default=Usage(),
+            )
 
         return tightest("cores"), tightest("cgroup")
 
@@ -73,8 +79,10 @@ def _quota_counters(directory: str, accounting: str | None) -> Iterator[tuple[st
     used_ns = int(_read(f"{accounting}/cpuacct.usage") or 0) if accounting else 1000 * int(stat.get("usage_usec", 0))
     cores = int(quota_us) / int(period_us)
     # The inode identifies the cgroup, because each container sees its own at the same path.
-    yield (f"cgroup {os.stat(directory).st_ino} {quota_us} {period_us}",
-           (used_ns / 1e9 / cores, int(stat["nr_throttled"]) * int(period_us) / 1e6))
+    yield (
+        f"cgroup {os.stat(directory).st_ino} {quota_us} {period_us}",
+        (used_ns / 1e9 / cores, int(stat["nr_throttled"]) * int(period_us) / 1e6),
+    )
 
 
 def _groups(membership: str, mounts: str) -> list[tuple[str, str | None]]:
@@ -82,13 +90,17 @@ def _groups(membership: str, mounts: str) -> list[tuple[str, str | None]]:
 
     That is None for cgroup v2, and "" if `cpuacct` groups the processes differently, so that only throttling counts.
     """
-    paths = {controller: path for _, controllers, path in (line.split(":", 2) for line in membership.splitlines())
-             for controller in controllers.split(",")}
+    paths = {
+        controller: path
+        for _, controllers, path in (line.split(":", 2) for line in membership.splitlines())
+        for controller in controllers.split(",")
+    }
     if "cpu" not in paths:
         return [(directory, None) for directory in _directories("", paths[""], mounts).values()]
     accounting = _directories("cpuacct", paths["cpu"], mounts) if paths.get("cpuacct") == paths["cpu"] else {}
-    return [(directory, accounting.get(group, ""))
-            for group, directory in _directories("cpu", paths["cpu"], mounts).items()]
+    return [
+        (directory, accounting.get(group, "")) for group, directory in _directories("cpu", paths["cpu"], mounts).items()
+    ]
 
 
 def _directories(controller: str, path: str, mounts: str) -> dict[PurePosixPath, str]:
@@ -97,8 +109,11 @@ def _directories(controller: str, path: str, mounts: str) -> dict[PurePosixPath,
     found: dict[PurePosixPath, str] = {}
     for mount in parse_mounts(mounts):
         if (mount.kind == "cgroup" and controller in mount.options) if controller else mount.kind == "cgroup2":
-            found |= {group: f"{mount.point}/{group.relative_to(mount.root)}" for group in (own, *own.parents)
-                      if group.is_relative_to(mount.root)}
+            found |= {
+                group: f"{mount.point}/{group.relative_to(mount.root)}"
+                for group in (own, *own.parents)
+                if group.is_relative_to(mount.root)
+            }
     return found
 
 

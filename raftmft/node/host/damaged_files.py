@@ -22,8 +22,9 @@ def set_aside(folder: Path, *files: Path) -> Path:
         return folder
     folder.mkdir(mode=0o700, exist_ok=True)
     existing = sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)
-    number = max((int(path.name.partition(".")[0]) for path in existing if path.name.partition(".")[0].isdigit()),
-                 default=0)
+    number = max(
+        (int(path.name.partition(".")[0]) for path in existing if path.name.partition(".")[0].isdigit()), default=0
+    )
     sizes = {path: path.stat().st_size for path in existing}
     remaining_bytes = MAX_ASIDE_BYTES
     for file in files:

@@ -1,15 +1,15 @@
 """The data directory of a node: its layout, ownership checks, and the lock that admits one process at a time.
 
-    raftmft.toml   the settings of this host
-    seed.json      the cluster id and the initial members; secrets in it are sealed
-    keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
-    raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*, history
-    state/         the state machine's SQLite file, and the transfer index
-    chunks/        segments, and a label that `disks` repeats (host/volumes.py)
-    damaged/       damaged files that were replaced (host/damaged_files.py)
-    diverged/      the last state that differed from the majority's (server/state_repair.py)
-    former-TIME/   the member that was here before a restore (host/former_member.py)
-    admin.sock, admin.token (0600), node.pid, lock
+raftmft.toml   the settings of this host
+seed.json      the cluster id and the initial members; secrets in it are sealed
+keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
+raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*, history
+state/         the state machine's SQLite file, and the transfer index
+chunks/        segments, and a label that `disks` repeats (host/volumes.py)
+damaged/       damaged files that were replaced (host/damaged_files.py)
+diverged/      the last state that differed from the majority's (server/state_repair.py)
+former-TIME/   the member that was here before a restore (host/former_member.py)
+admin.sock, admin.token (0600), node.pid, lock
 """
 
 from __future__ import annotations
@@ -295,8 +295,9 @@ class DataDir:
                 write_file(self.path / ".probe", bytes(PROBE_BYTES))
                 (self.path / ".probe").unlink()
             except OSError as error:
-                raise ConfigError(f"{self.path} cannot be created or written: {error.strerror}; fix this, or give "
-                                  "another directory") from None
+                raise ConfigError(
+                    f"{self.path} cannot be created or written: {error.strerror}; fix this, or give another directory"
+                ) from None
             yield
             whole = True
         finally:
@@ -323,8 +324,10 @@ class DataDir:
     def _replacing_member(self) -> Iterator[Callable[[], None]]:
         self.check_owner()
         if not any((self.path / name).exists() for name in ("seed.json", "raftmft.toml")):
-            raise ConfigError(f"{self.path} is neither empty nor a member's data directory; give a member's data "
-                              "directory, or an empty or new directory")
+            raise ConfigError(
+                f"{self.path} is neither empty nor a member's data directory; give a member's data "
+                "directory, or an empty or new directory"
+            )
         self.lock()
         try:
             yield self._clear
@@ -368,8 +371,10 @@ class DataDir:
                 raise NotADirectoryError
             self._check_user(info.st_uid)
             if (self.path / "seed.json").exists():
-                raise ConfigError(f"{self.path} is not empty: it already contains a member; start that with raftmft "
-                                  f"node --data-dir {self.path}, or give another directory")
+                raise ConfigError(
+                    f"{self.path} is not empty: it already contains a member; start that with raftmft "
+                    f"node --data-dir {self.path}, or give another directory"
+                )
             if any(path.name != LOST_FOUND for path in self.path.iterdir()):
                 raise ConfigError(f"{self.path} is not empty; give an empty or new directory")
             return stat.S_IMODE(info.st_mode)
@@ -394,8 +399,9 @@ class DataDir:
 
     def _check_user(self, owner: int) -> None:
         if owner != os.geteuid():
-            raise ConfigError(f"{self.path} belongs to {user_text(owner)}, not to {user_text(os.geteuid())}; run this "
-                              "as its owner")
+            raise ConfigError(
+                f"{self.path} belongs to {user_text(owner)}, not to {user_text(os.geteuid())}; run this as its owner"
+            )
 
     def lock(self) -> None:
         """Locks the directory until this process exits. Raises ConfigError if another node is using it."""
@@ -405,8 +411,10 @@ class DataDir:
         except OSError:
             os.close(fd)
             if self.waiting_reason.exists():
-                raise ConfigError(f"{self.path} is in use by a waiting node or another command; stop it first; see "
-                                  "docs/recovery/containers.md") from None
+                raise ConfigError(
+                    f"{self.path} is in use by a waiting node or another command; stop it first; see "
+                    "docs/recovery/containers.md"
+                ) from None
             running = self.pid_file.read_text().strip() if self.pid_file.exists() else "unknown"
             raise ConfigError(f"{self.path} is in use by a running node (pid {running}); stop it first") from None
         self._lock_fd = fd
@@ -439,8 +447,9 @@ class DataDir:
         except FileNotFoundError:
             raise ConfigError(f"{path} is missing; create a node there with raftmft init or raftmft dev") from None
         except (ValueError, TypeError, KeyError, StopIteration, AttributeError, OSError) as error:
-            raise SeedDamaged(f"{path} is damaged ({type(error).__name__}); restore a copy, or join again with "
-                              "raftmft join --replace") from None
+            raise SeedDamaged(
+                f"{path} is damaged ({type(error).__name__}); restore a copy, or join again with raftmft join --replace"
+            ) from None
 
     def take_clean_mark(self) -> bool:
         """Returns whether the last stop was clean, and durably removes the marker so that a later crash is detected.
@@ -462,8 +471,10 @@ class DataDir:
             return False
         whole = magic + b" " == CLEAN_MAGIC and number.endswith(b"\n") and number[:-1].isdigit()
         if whole and int(number) != CLEAN_FORMAT and int(number) in LIKELY_FORMATS:
-            raise ConfigError(f"{self.clean_mark} has format {int(number)}, this program reads format {CLEAN_FORMAT}: "
-                              "run the version that wrote it")
+            raise ConfigError(
+                f"{self.clean_mark} has format {int(number)}, this program reads format {CLEAN_FORMAT}: "
+                "run the version that wrote it"
+            )
         return whole and int(number) == CLEAN_FORMAT
 
     def is_stamped(self) -> bool:

@@ -61,8 +61,12 @@ class DiskProbe:
                     has_failed = False
                 except OSError as error:
                     if error.errno in DISK_ERRORS and not has_failed:
-                        log.error("a test write in %s failed (%s); check the disk and the kernel log", self._directory,
-                                  error.strerror, extra=fields(file=str(self._directory)))
+                        log.error(
+                            "a test write in %s failed (%s); check the disk and the kernel log",
+                            self._directory,
+                            error.strerror,
+                            extra=fields(file=str(self._directory)),
+                        )
                     has_failed = error.errno in DISK_ERRORS
                 ended_s = time.monotonic()
                 self.last_sync = (ended_s, ended_s - began_s)

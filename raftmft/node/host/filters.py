@@ -18,7 +18,11 @@ _LOAD_BYTE, _IF_ANY_BIT, _KEEP_BYTES = 0x30, 0x45, 0x06
 _TCP_FLAGS_AT, _SYN = 13, 0x02
 
 NEW_CONNECTIONS: Program = (
-    (_LOAD_BYTE, 0, 0, _TCP_FLAGS_AT), (_IF_ANY_BIT, 0, 1, _SYN), (_KEEP_BYTES, 0, 0, 0), (_KEEP_BYTES, 0, 0, 1 << 30))
+    (_LOAD_BYTE, 0, 0, _TCP_FLAGS_AT),
+    (_IF_ANY_BIT, 0, 1, _SYN),
+    (_KEEP_BYTES, 0, 0, 0),
+    (_KEEP_BYTES, 0, 0, 1 << 30),
+)
 """Drops SYN packets. Handshakes in progress complete, and new clients retry a second later."""
 EVERYTHING: Program = ((_KEEP_BYTES, 0, 0, 0),)
 

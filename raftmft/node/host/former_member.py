@@ -45,8 +45,14 @@ def set_aside(data_dir: DataDir) -> Path:
         with suppress(FileNotFoundError):
             shutil.copy(path, folder)
     # The seed goes first, so that a partly moved member cannot start.
-    for path in (data_dir.seed, data_dir.keys, data_dir.journal.parent, data_dir.state.parent, data_dir.started_mark,
-                 data_dir.admin_token):
+    for path in (
+        data_dir.seed,
+        data_dir.keys,
+        data_dir.journal.parent,
+        data_dir.state.parent,
+        data_dir.started_mark,
+        data_dir.admin_token,
+    ):
         with suppress(FileNotFoundError):
             shutil.move(path, folder / path.name)
     fsync_directory(folder)

@@ -51,12 +51,18 @@ class FullDiskWait:
         if not is_refused and self._has_space():
             return True
         self._ample_until = 0.0
-        log.error("%s: the disk is completely full, so this node is paused; free some space", self._folder,
-                  extra=fields(file=self._folder))
+        log.error(
+            "%s: the disk is completely full, so this node is paused; free some space",
+            self._folder,
+            extra=fields(file=self._folder),
+        )
         while not self._over.wait(LOOK_EVERY_S) and not self._is_over():
             if self._has_space():
-                log.warning("%s: the disk has free space again; this node is resuming", self._folder,
-                            extra=fields(file=self._folder))
+                log.warning(
+                    "%s: the disk has free space again; this node is resuming",
+                    self._folder,
+                    extra=fields(file=self._folder),
+                )
                 return True
         return False
 

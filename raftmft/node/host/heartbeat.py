@@ -117,7 +117,10 @@ class Heartbeat:
             # In its own session, it does not get the signals that are sent to the node's process group.
             self._watchdog = subprocess.Popen(
                 python_command("-I", "-S", watchdog.__file__, str(os.getpid()), str(self._own_limit_s)),
-                stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True)
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,
+            )
         assert self._watchdog.stdin is not None
         pipe = self._watchdog.stdin.fileno()
         os.set_blocking(pipe, False)
@@ -127,8 +130,10 @@ class Heartbeat:
 def _own_limit_s(default: int) -> int:
     text = os.environ.get(LIMIT_VARIABLE, "").strip() or str(default)
     if not text.isdecimal() or len(text) > len(str(MAX_LIMIT_S)) or int(text) > MAX_LIMIT_S:
-        raise ConfigError(f"{LIMIT_VARIABLE} must be the number of seconds after which a hung node is ended, at most "
-                          f"{MAX_LIMIT_S}, or 0 to turn the watchdog off")
+        raise ConfigError(
+            f"{LIMIT_VARIABLE} must be the number of seconds after which a hung node is ended, at most "
+            f"{MAX_LIMIT_S}, or 0 to turn the watchdog off"
+        )
     return int(text)
 
 

@@ -60,7 +60,7 @@ class HistoryFile:
     def _read(self) -> Record:
         try:
             data = self._path.read_bytes()
-            body = data[_HEAD.size:]
+            body = data[_HEAD.size :]
             if _HEAD.unpack_from(data) != (MAGIC, VERSION, zlib.crc32(body)):
                 raise ValueError("wrong version or checksum")
             *identity, standing, runs, sightings = unpack(body)
@@ -70,6 +70,7 @@ class HistoryFile:
         except FileNotFoundError:
             pass
         except (OSError, struct.error, FrameError, ValueError, TypeError) as error:
-            log.warning("%s cannot be read (%s); it will be rewritten", self._path, error,
-                        extra=fields(file=self._path))
+            log.warning(
+                "%s cannot be read (%s); it will be rewritten", self._path, error, extra=fields(file=self._path)
+            )
         return Record()

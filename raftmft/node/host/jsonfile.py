@@ -1,6 +1,6 @@
 """Small JSON files that another program version may read. Each starts with its kind and format number.
 
-    {"raftmft": KIND, "format": NUMBER, ...}
+{"raftmft": KIND, "format": NUMBER, ...}
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ def read(path: Path, kind: str, format: int) -> dict[str, Any]:
     if type(table) is not dict or table.pop("raftmft", None) != kind:
         raise ValueError(f"not a {kind} file")
     if (found := table.pop("format", None)) != format:
-        raise ConfigError(f"{path} has format {clipped(str(found), 16)}, this program reads format {format}: run the "
-                          "version that wrote it")
+        raise ConfigError(
+            f"{path} has format {clipped(str(found), 16)}, this program reads format {format}: run the "
+            "version that wrote it"
+        )
     return table

@@ -36,8 +36,12 @@ class LogFile:
         try:
             fd = _open(self._path)
         except OSError as error:
-            log.error("%s cannot be reopened (%s); logging continues in the previous file", self._path,
-                      error.strerror, extra=fields(file=self._path))
+            log.error(
+                "%s cannot be reopened (%s); logging continues in the previous file",
+                self._path,
+                error.strerror,
+                extra=fields(file=self._path),
+            )
             return False
         os.dup2(fd, self.fd, inheritable=False)
         os.close(fd)

@@ -100,8 +100,9 @@ def _mounts() -> list[Mount]:
 
 def _mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount:
     """Returns the mount that supplies a path. One of a directory onto itself, as by ReadWritePaths=, does not count."""
-    found, *deeper = sorted((mount for mount in mounts if path.is_relative_to(mount.point)),
-                            key=lambda mount: len(mount.point.parts))
+    found, *deeper = sorted(
+        (mount for mount in mounts if path.is_relative_to(mount.point)), key=lambda mount: len(mount.point.parts)
+    )
     for mount in deeper:
         if mount.place_of(path) != found.place_of(path):
             found = mount

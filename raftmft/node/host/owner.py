@@ -38,8 +38,10 @@ def as_owner(path: Path) -> Iterator[None]:
             os.setegid(info.st_gid)
             os.seteuid(info.st_uid)
         except PermissionError:
-            raise ConfigError(f"{path} belongs to {user_text(info.st_uid)}, and root is not permitted to switch users "
-                              "here; run this as its owner") from None
+            raise ConfigError(
+                f"{path} belongs to {user_text(info.st_uid)}, and root is not permitted to switch users "
+                "here; run this as its owner"
+            ) from None
         _check_program(info.st_uid)
         yield
     finally:
@@ -60,5 +62,7 @@ def _check_program(uid: int) -> None:
     """Checks that the owner can read the program, because some modules are imported only when they are needed."""
     for file in (raftmft.__file__, os.__file__):
         if not os.access(file, os.R_OK, effective_ids=True):
-            raise ConfigError(f"{user_text(uid)} owns the data directory but cannot read the program ({file}); install "
-                              "raftmft where that user can read it")
+            raise ConfigError(
+                f"{user_text(uid)} owns the data directory but cannot read the program ({file}); install "
+                "raftmft where that user can read it"
+            )

@@ -26,14 +26,15 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
     if len(bytes(data_dir.admin_socket)) > MAX_SOCKET_PATH_BYTES:
         raise ConfigError(f"the path {data_dir.path} is too long for the admin socket; use a shorter data directory")
     with ExitStack() as opened:  # Keeps all ports open together, to detect a port that is used twice.
-        for what, host, port, kind in (("sftp-port", settings.listen, settings.sftp_port, socket.SOCK_STREAM),
-                                       ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
-                                       ("admin-port", settings.admin_listen, settings.admin_port, socket.SOCK_STREAM),
-                                       ("https-port", settings.listen, settings.https_port, socket.SOCK_STREAM),
-                                       ("ftp-port", settings.listen, settings.ftp_port, socket.SOCK_STREAM),
-                                       ("ftp-implicit-port", settings.listen, settings.ftp_implicit_port,
-                                        socket.SOCK_STREAM),
-                                       ("gossip-port", settings.listen, settings.gossip_port, socket.SOCK_DGRAM)):
+        for what, host, port, kind in (
+            ("sftp-port", settings.listen, settings.sftp_port, socket.SOCK_STREAM),
+            ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
+            ("admin-port", settings.admin_listen, settings.admin_port, socket.SOCK_STREAM),
+            ("https-port", settings.listen, settings.https_port, socket.SOCK_STREAM),
+            ("ftp-port", settings.listen, settings.ftp_port, socket.SOCK_STREAM),
+            ("ftp-implicit-port", settings.listen, settings.ftp_implicit_port, socket.SOCK_STREAM),
+            ("gossip-port", settings.listen, settings.gossip_port, socket.SOCK_DGRAM),
+        ):
             if not port:
                 continue
             try:
@@ -44,8 +45,9 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
                 if families.is_address_error(error):
                     setting = "admin_listen in raftmft.toml" if what == "admin-port" else "--listen"
                     advice = f"set {setting} to an address of this host"
-                raise ConfigError(f"{address_text(host, port)}{protocol} cannot be opened: {error.strerror}; "
-                                  f"{advice}") from None
+                raise ConfigError(
+                    f"{address_text(host, port)}{protocol} cannot be opened: {error.strerror}; {advice}"
+                ) from None
 
 
 def raise_file_limit() -> None:

@@ -112,111 +112,188 @@ class Settings:
     """The contents of raftmft.toml. Each field's metadata has a `description`, in Markdown, for the manual."""
 
     name: str = _setting("The name of this member, as shown by `raftmft status`.", min_length=1)
-    advertise: str = _setting(
-        "The IP address or DNS name at which the other members reach this host.", min_length=1)
+    advertise: str = _setting("The IP address or DNS name at which the other members reach this host.", min_length=1)
     listen: str = _setting(
         "The local address to which the ports for clients and members are bound. If the key is absent, it is "
         "`127.0.0.1`. Unless `--listen` is given, `raftmft init` and `raftmft join` write `0.0.0.0`, or `::` if "
-        "the host or `advertise` has only IPv6.", "127.0.0.1")
+        "the host or `advertise` has only IPv6.",
+        "127.0.0.1",
+    )
     sftp_port: int = _integer("The TCP port for SFTP and scp clients.", 2222, 1, MAX_PORT)
     peer_port: int = _integer(
-        "The TCP port for traffic between members: Raft, replication, relayed clients and joining.", 7400, 1, MAX_PORT)
+        "The TCP port for traffic between members: Raft, replication, relayed clients and joining.", 7400, 1, MAX_PORT
+    )
     gossip_port: int = _integer(
         "The UDP port on which members exchange their liveness and load. It may have the same number as `peer_port`.",
-        7400, 1, MAX_PORT)
+        7400,
+        1,
+        MAX_PORT,
+    )
     admin_listen: str = _setting(
         "The local address to which the admin port is bound. The port uses TLS unless this is a loopback address and "
         "`admin_certificate` is empty. On a host without `127.0.0.1`, `raftmft init` and `raftmft join` write `::1`.",
-        "127.0.0.1")
+        "127.0.0.1",
+    )
     admin_port: int = _integer(
-        "The TCP port for the admin API, the panel, metrics and health checks.", 7480, 1, MAX_PORT)
+        "The TCP port for the admin API, the panel, metrics and health checks.", 7480, 1, MAX_PORT
+    )
     workers: int = _integer(
         "The number of worker processes that serve client sessions. With 0, the node starts one for each CPU core "
-        "that it may use.", 0, 0, 256)
+        "that it may use.",
+        0,
+        0,
+        256,
+    )
     segment_mib: int = _integer(
-        "The size of a segment, in MiB. Segments are the files in which a node stores chunks.", 256, 8, 4096)
+        "The size of a segment, in MiB. Segments are the files in which a node stores chunks.", 256, 8, 4096
+    )
     drain_timeout_s: int = _integer(
-        "How many seconds open sessions get to finish when the node is stopped with SIGTERM or SIGINT.", 20, 0, 3600)
+        "How many seconds open sessions get to finish when the node is stopped with SIGTERM or SIGINT.", 20, 0, 3600
+    )
     log_level: Literal["debug", "info", "warning", "error"] = _parsed(
-        "The lowest severity that is logged.", str.lower, "info")
+        "The lowest severity that is logged.", str.lower, "info"
+    )
     log_format: Literal["text", "json"] = _parsed(
-        "Whether each log line is plain text or a JSON object.", str.lower, "text")
+        "Whether each log line is plain text or a JSON object.", str.lower, "text"
+    )
     log_file: str = _setting(
         "The file to which the node and its workers log. A relative path starts at the data directory. SIGHUP reopens "
-        "the file. If empty, they log to standard error.", "")
+        "the file. If empty, they log to standard error.",
+        "",
+    )
     zone: str = _text(
         "The rack or site that this host reports when it joins the cluster. To change the zone of an existing member, "
-        "use `raftmft member set-zone`.", "", lambda text: not user_name_problem(text), NAME_RULE)
+        "use `raftmft member set-zone`.",
+        "",
+        lambda text: not user_name_problem(text),
+        NAME_RULE,
+    )
     heal: bool = _parsed(
         "Whether the node automatically rejoins the cluster with a new identity if its Raft log is lost or damaged, "
-        "or its state differs from the majority's. With `false`, it exits and reports the damage.", flag_of, True)
+        "or its state differs from the majority's. With `false`, it exits and reports the damage.",
+        flag_of,
+        True,
+    )
     enforce_zone: bool = _parsed(
-        "Whether `zone`, unless it is empty, replaces the member's zone at each start.", flag_of, False)
+        "Whether `zone`, unless it is empty, replaces the member's zone at each start.", flag_of, False
+    )
     admin_url: str = _text(
         "The URL at which browsers reach the admin port, without a path, for example `https://files.example:7480`. If "
-        "empty, it is derived from this host's own address.", "", lambda text: is_web_address(text, has_path=False),
-        'a URL like "https://files.example:7480", without a path')
+        "empty, it is derived from this host's own address.",
+        "",
+        lambda text: is_web_address(text, has_path=False),
+        'a URL like "https://files.example:7480", without a path',
+    )
     admin_certificate: str = _setting(
         "A PEM or DER file with your own TLS certificate for the admin port. A relative path starts at the data "
         "directory. Changes to the file take effect within 5 seconds. If empty, the cluster's certificate authority "
-        "issues the certificate.", "")
+        "issues the certificate.",
+        "",
+    )
     admin_key: str = _setting(
         "A PEM or DER file with the private key of `admin_certificate`. A relative path starts at the data directory. "
-        "If empty, the key is read from the certificate file.", "")
+        "If empty, the key is read from the certificate file.",
+        "",
+    )
     traces_endpoint: str = _text(
         "The URL of an OpenTelemetry collector (OTLP over HTTP), for example `http://127.0.0.1:4318`. It requires the "
-        "`traces` extra. If empty, tracing is off.", "", is_web_address, 'a URL like "http://127.0.0.1:4318"')
+        "`traces` extra. If empty, tracing is off.",
+        "",
+        is_web_address,
+        'a URL like "http://127.0.0.1:4318"',
+    )
     stop_notice_s: int = _integer(
         "How many seconds a stopping node keeps its ports for clients open while `/servingz` already fails, so "
-        "that load balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
+        "that load balancers can notice the stop. `drain_timeout_s` starts afterwards.",
+        0,
+        0,
+        600,
+    )
     commands: tuple[str, ...] = _setting(
         "The absolute paths of the programs that rules may run on this host, or that print S3 credentials. A path that "
-        "ends with `/` allows every program directly in that directory.", (), read=_full_paths)
+        "ends with `/` allows every program directly in that directory.",
+        (),
+        read=_full_paths,
+    )
     command_user: str = _text(
-        "The name or numeric ID of the system user that runs the programs in `commands`.", COMMAND_USER,
-        lambda text: not user_name_problem(text), "the name or number of a system user")
+        "The name or numeric ID of the system user that runs the programs in `commands`.",
+        COMMAND_USER,
+        lambda text: not user_name_problem(text),
+        "the name or number of a system user",
+    )
     directories: tuple[str, ...] = _setting(
         "The mount points in and below which connections may read and write on this host. Each needs a file "
-        "`.raftmft-mount`.", (), read=_roots)
+        "`.raftmft-mount`.",
+        (),
+        read=_roots,
+    )
     https_port: int = _integer(
         "The TCP port for the web client, links and the file API. With 0, this host does not serve HTTPS.",
-        0, 0, MAX_PORT)
+        0,
+        0,
+        MAX_PORT,
+    )
     https_certificate: str = _setting(
         "A PEM or DER file with your own TLS certificate for HTTPS and FTPS, and its intermediate certificates. A "
         "relative path starts at the data directory. Changes to the file take effect within 5 seconds. If empty, the "
-        "cluster issues the certificate.", "")
+        "cluster issues the certificate.",
+        "",
+    )
     https_key: str = _setting(
         "A PEM or DER file with the private key of `https_certificate`. A relative path starts at the data directory. "
-        "If empty, the key is read from the certificate file.", "")
+        "If empty, the key is read from the certificate file.",
+        "",
+    )
     https_rsa_certificate: str = _setting(
         "Like `https_certificate`, a second certificate with an RSA key and the same names. Only clients that cannot "
-        "use the first one get it.", "")
+        "use the first one get it.",
+        "",
+    )
     https_rsa_key: str = _setting("Like `https_key`, for `https_rsa_certificate`.", "")
     ftp_port: int = _integer(
-        "The TCP port for FTPS with explicit TLS (`AUTH TLS`), usually 21. With 0, it is off.", 0, 0, MAX_PORT)
+        "The TCP port for FTPS with explicit TLS (`AUTH TLS`), usually 21. With 0, it is off.", 0, 0, MAX_PORT
+    )
     ftp_implicit_port: int = _integer(
-        "The TCP port for FTPS with implicit TLS, usually 990. With 0, it is off.", 0, 0, MAX_PORT)
+        "The TCP port for FTPS with implicit TLS, usually 990. With 0, it is off.", 0, 0, MAX_PORT
+    )
     ftp_passive_ports: str = _parsed(
         "The range of TCP ports for FTP's data connections. Clients must be able to reach all of them. Nodes behind "
         "the same public address need separate ranges.",
-        lambda text: passive.port_range_text(passive.port_range_of(text)), passive.DEFAULT_PORTS)
+        lambda text: passive.port_range_text(passive.port_range_of(text)),
+        passive.DEFAULT_PORTS,
+    )
     ftp_advertise: str = _setting(
         "The IPv4 address or DNS name that the reply to `PASV` gives to clients. It may be a list with an entry for "
         "each client network, like `203.0.113.7, 10.0.0.0/8=auto`. If empty, and for `auto`, it is the address that "
-        "the client has dialed.", "", read=_advertised)
+        "the client has dialed.",
+        "",
+        read=_advertised,
+    )
     certificate_names: tuple[str, ...] = _setting(
         "More DNS names and IP addresses for the admin, HTTPS and FTPS certificates that the cluster issues. "
         "`{member}` in a name stands for each member's name. Use the same list on all hosts, because members relay "
-        "HTTPS and FTPS only to those with the same names.", (), read=_certificate_names)
+        "HTTPS and FTPS only to those with the same names.",
+        (),
+        read=_certificate_names,
+    )
     proxy: str = _parsed(
         "The proxy for connections, backup targets and HTTP requests, as `http://[USER@]HOST:PORT` or "
-        "`socks5://[USER@]HOST:PORT`. If empty, they are direct.", _proxy, "")
+        "`socks5://[USER@]HOST:PORT`. If empty, they are direct.",
+        _proxy,
+        "",
+    )
     proxy_password_file: str = _text(
-        "The absolute path of a file with the password of the proxy's user. It is read for each use.", "",
-        os.path.isabs, "an absolute path")
+        "The absolute path of a file with the password of the proxy's user. It is read for each use.",
+        "",
+        os.path.isabs,
+        "an absolute path",
+    )
     proxy_bypass: tuple[str, ...] = _setting(
         "The destinations that are reached without the proxy: DNS names with their subdomains, IP addresses and "
-        "networks.", (), read=_bypass)
+        "networks.",
+        (),
+        read=_bypass,
+    )
 
     def certificate_hosts(self, members: Iterable[str] = ()) -> list[str]:
         """Returns `certificate_names` for this member and the given ones, except what their names make invalid."""
@@ -237,8 +314,20 @@ class Settings:
     @property
     def for_clients(self) -> dict[str, str]:
         """The member's name, and the settings that decide how clients and rules can use this host, as text."""
-        keys = ["name", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port", "https_certificate",
-                "https_rsa_certificate", "admin_listen", "admin_port", "admin_url", "admin_certificate"]
+        keys = [
+            "name",
+            "listen",
+            "sftp_port",
+            "https_port",
+            "ftp_port",
+            "ftp_implicit_port",
+            "https_certificate",
+            "https_rsa_certificate",
+            "admin_listen",
+            "admin_port",
+            "admin_url",
+            "admin_certificate",
+        ]
         keys += ["proxy"] if self.proxy else []
         keys += ["ftp_passive_ports", "ftp_advertise"] if self.has_ftp else []
         lists = {key: ", ".join(getattr(self, key)) for key in ("commands", "directories", "certificate_names")}
@@ -260,11 +349,32 @@ class Settings:
         return self.segment_mib * MIB
 
 
-_LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
-          "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
-          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names",
-          "proxy", "proxy_password_file", "proxy_bypass", "directories",
-          "enforce_zone")
+_LATER = (
+    "zone",
+    "heal",
+    "admin_url",
+    "admin_certificate",
+    "admin_key",
+    "traces_endpoint",
+    "stop_notice_s",
+    "commands",
+    "command_user",
+    "https_port",
+    "https_certificate",
+    "https_key",
+    "ftp_port",
+    "ftp_implicit_port",
+    "ftp_passive_ports",
+    "ftp_advertise",
+    "https_rsa_certificate",
+    "https_rsa_key",
+    "certificate_names",
+    "proxy",
+    "proxy_password_file",
+    "proxy_bypass",
+    "directories",
+    "enforce_zone",
+)
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 
@@ -305,15 +415,19 @@ def _check_together(settings: Settings) -> None:
     if settings.https_key and not settings.https_certificate:
         raise ValueError('https_key is set without a certificate; add https_certificate = "..."')
     if bool(settings.proxy_password_file) != ("@" in settings.proxy):
-        raise ValueError("the proxy's user and proxy_password_file belong together; give both, as in "
-                         "http://USER@HOST:PORT, or neither")
+        raise ValueError(
+            "the proxy's user and proxy_password_file belong together; give both, as in "
+            "http://USER@HOST:PORT, or neither"
+        )
     taken: dict[int, str] = {}
     for key, port in settings.tcp_ports.items():  # the gossip port is UDP and may equal another
         if port in taken:
             raise ValueError(f"{key} and {taken[port]} are both {port}; choose different ports")
         if settings.has_ftp and port in settings.passive_ports:
-            raise ValueError(f"{key} {port} is within ftp_passive_ports {settings.ftp_passive_ports}; choose a range "
-                             "that contains no other port")
+            raise ValueError(
+                f"{key} {port} is within ftp_passive_ports {settings.ftp_passive_ports}; choose a range "
+                "that contains no other port"
+            )
         taken[port] = key
 
 

@@ -36,36 +36,49 @@ class Listeners:
             try:
                 listener.listen(BACKLOG)
             except OSError as error:
-                raise ConfigError(f"port {listener.getsockname()[1]} cannot be opened: {error.strerror}; stop the "
-                                  "program that uses it") from None
+                raise ConfigError(
+                    f"port {listener.getsockname()[1]} cannot be opened: {error.strerror}; stop the "
+                    "program that uses it"
+                ) from None
 
     def close(self) -> None:
         """Closes all sockets. It may be called more than once."""
-        for listener in filter(None, (self.sftp, self.peer, self.admin, self.admin_unix, self.https, self.ftp,
-                                      self.ftp_implicit)):
+        for listener in filter(
+            None, (self.sftp, self.peer, self.admin, self.admin_unix, self.https, self.ftp, self.ftp_implicit)
+        ):
             listener.close()
 
 
 def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
     """Opens all listening sockets. Raises a ConfigError that names the setting and the port."""
+
     def tcp(setting: str, host: str, port: int, listens: bool = False) -> socket.socket:
         try:
             return open_port(host, port, listens=listens)
         except OSError as error:
             if families.is_address_error(error):
                 key = "admin_listen" if setting == "admin_port" else "listen"
-                raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; set {key} "
-                                  f"in {data_dir.path}/raftmft.toml to an address of this host") from None
-            raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
-                              f"another port in {data_dir.path}/raftmft.toml, or "
-                              f"{privilege_advice(error, port) or 'stop the program that uses it'}") from None
+                raise ConfigError(
+                    f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; set {key} "
+                    f"in {data_dir.path}/raftmft.toml to an address of this host"
+                ) from None
+            raise ConfigError(
+                f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
+                f"another port in {data_dir.path}/raftmft.toml, or "
+                f"{privilege_advice(error, port) or 'stop the program that uses it'}"
+            ) from None
 
-    optional = [tcp(key, settings.listen, settings.tcp_ports[key]) if key in settings.tcp_ports else None
-                for key in ("https_port", "ftp_port", "ftp_implicit_port")]
-    return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
-                     tcp("peer_port", settings.listen, settings.peer_port, listens=True),
-                     tcp("admin_port", settings.admin_listen, settings.admin_port, listens=True),
-                     listen_unix(data_dir.admin_socket), *optional)
+    optional = [
+        tcp(key, settings.listen, settings.tcp_ports[key]) if key in settings.tcp_ports else None
+        for key in ("https_port", "ftp_port", "ftp_implicit_port")
+    ]
+    return Listeners(
+        tcp("sftp_port", settings.listen, settings.sftp_port),
+        tcp("peer_port", settings.listen, settings.peer_port, listens=True),
+        tcp("admin_port", settings.admin_listen, settings.admin_port, listens=True),
+        listen_unix(data_dir.admin_socket),
+        *optional,
+    )
 
 
 def privilege_advice(error: OSError, port: int) -> str:
@@ -78,8 +91,9 @@ def privilege_advice(error: OSError, port: int) -> str:
 def listen_unix(path: Path) -> socket.socket:
     """Returns a listening Unix socket with mode 0600, replacing one from an earlier run. Raises ConfigError."""
     if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
-        raise ConfigError(f"{path} is too long for a Unix socket ({MAX_SOCKET_PATH_BYTES} bytes); use a shorter data "
-                          "directory")
+        raise ConfigError(
+            f"{path} is too long for a Unix socket ({MAX_SOCKET_PATH_BYTES} bytes); use a shorter data directory"
+        )
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     before = os.umask(0o177)

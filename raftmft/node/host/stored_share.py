@@ -38,8 +38,13 @@ def read_share(data_dir: DataDir) -> Share | None:
             marker = Marker(data_dir.repair_mark)
             (files,) = db.execute(
                 "SELECT count(*) FROM (SELECT DISTINCT ids FROM inodes WHERE ids != x'' AND (? OR version <= ?) "
-                "LIMIT ?)", (len(members) == 1, marker.index if marker.placement == placement else 0,
-                             MANY_FILES if me in storing else 0)).fetchone()
+                "LIMIT ?)",
+                (
+                    len(members) == 1,
+                    marker.index if marker.placement == placement else 0,
+                    MANY_FILES if me in storing else 0,
+                ),
+            ).fetchone()
     except (ConfigError, sqlite3.Error, TypeError, ValueError):
         return None
     return Share(len(storing - {me}), replicas, files >= (1 if replicas >= len(storing) else MANY_FILES))

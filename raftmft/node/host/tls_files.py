@@ -38,6 +38,7 @@ def read_file(path: Path) -> bytes:
 
 def as_pem(files: Issued) -> bytes:
     """Converts DER, or PEM in any order and encoding, into the PEM that OpenSSL expects. Raises ConfigError."""
+
     def is_der(data: bytes) -> bool:
         return data.startswith(b"\x30") and b"-----" not in data
 
@@ -45,10 +46,16 @@ def as_pem(files: Issued) -> bytes:
         return text_of_bytes(data, other="cp1252").encode()
 
     try:
-        chain = ([x509.load_der_x509_certificate(files.certificate)] if is_der(files.certificate)
-                 else x509.load_pem_x509_certificates(text(files.certificate)))
-        key = (pem.load_der_private_key(files.key, None) if is_der(files.key)
-               else pem.load_pem_private_key(text(files.key), None))
+        chain = (
+            [x509.load_der_x509_certificate(files.certificate)]
+            if is_der(files.certificate)
+            else x509.load_pem_x509_certificates(text(files.certificate))
+        )
+        key = (
+            pem.load_der_private_key(files.key, None)
+            if is_der(files.key)
+            else pem.load_pem_private_key(text(files.key), None)
+        )
         chain.sort(key=lambda one: one.public_key() != key.public_key())
     except TypeError:
         raise ConfigError("the key has a passphrase; remove it with openssl pkey -in FILE") from None
@@ -57,7 +64,8 @@ def as_pem(files: Issued) -> bytes:
     if chain[0].public_key() != key.public_key():
         raise ConfigError("the key does not match the certificate")
     return b"".join(one.public_bytes(pem.Encoding.PEM) for one in chain) + key.private_bytes(
-        pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
+        pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption()
+    )
 
 
 def server_context(chain_and_key: bytes) -> ssl.SSLContext:

@@ -58,8 +58,10 @@ class WrongDisk(ConfigError):
 
     def __init__(self, directory: Path, why: str) -> None:
         self.what = f"{directory} {why}"
-        self.advice = ("mount the right disk there, or if the disk was replaced, run raftmft replace-disk --data-dir "
-                       f"{directory.parent}")
+        self.advice = (
+            "mount the right disk there, or if the disk was replaced, run raftmft replace-disk --data-dir "
+            f"{directory.parent}"
+        )
         super().__init__(f"{self.what}; {self.advice}")
 
 
@@ -73,11 +75,12 @@ def read_label(path: Path) -> Label | None:
         raise
     with suppress(struct.error, FrameError, TypeError):
         magic, version, checksum = _HEAD.unpack_from(data)
-        if magic == MAGIC and checksum == zlib.crc32(data[_HEAD.size:], version):
+        if magic == MAGIC and checksum == zlib.crc32(data[_HEAD.size :], version):
             if version != VERSION:
-                raise ConfigError(f"{path} has format {version}, this program reads format {VERSION}: run the version "
-                                  "that wrote it")
-            return Label(*unpack(data[_HEAD.size:]))
+                raise ConfigError(
+                    f"{path} has format {version}, this program reads format {VERSION}: run the version that wrote it"
+                )
+            return Label(*unpack(data[_HEAD.size :]))
     return None
 
 
@@ -153,12 +156,18 @@ def label_disks(data_dir: DataDir, *, is_new: bool = False) -> bool:
     found = [read_label(path) for path in paths]
     damaged = [path for path, label in zip(paths, found, strict=True) if label is None and path.exists()]
     for path in damaged:
-        log.warning("%s is damaged; rewriting it, and checking that no content is missing", path,
-                    extra=fields(file=path))
+        log.warning(
+            "%s is damaged; rewriting it, and checking that no content is missing", path, extra=fields(file=path)
+        )
     previous = None if is_new else found[0] or found[1]
     cluster_id, name = identity_of(data_dir) or ("", "")
-    label = Label(previous.id if previous else secrets.token_hex(16), previous.starts + 1 if previous else 0,
-                  cluster_id, name, [one for one in OTHER_DIRECTORIES if mounts.is_separate(data_dir.path / one)])
+    label = Label(
+        previous.id if previous else secrets.token_hex(16),
+        previous.starts + 1 if previous else 0,
+        cluster_id,
+        name,
+        [one for one in OTHER_DIRECTORIES if mounts.is_separate(data_dir.path / one)],
+    )
     body = msgpack.packb(astuple(label))
     try:
         for path in paths:

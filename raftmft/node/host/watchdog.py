@@ -42,8 +42,11 @@ def _end(node: int, heartbeats: int, limit_s: float) -> None:
     signal.signal(signal.SIGALRM, kill)
     signal.setitimer(signal.ITIMER_REAL, REPORT_LIMIT_S)
     try:
-        os.write(2, f"raftmft: the node (process {node}) is hung: it has not responded for {limit_s:g} s "
-                    "(RAFTMFT_WATCHDOG_S). Ending it so that it is restarted; its stacks follow\n".encode())
+        os.write(
+            2,
+            f"raftmft: the node (process {node}) is hung: it has not responded for {limit_s:g} s "
+            "(RAFTMFT_WATCHDOG_S). Ending it so that it is restarted; its stacks follow\n".encode(),
+        )
     except OSError:
         pass  # The log is closed, or its disk is full.
     if os.getppid() == node:

@@ -14,8 +14,19 @@ from raftmft.text.certificate_lists import fingerprint_of, pem_of
 from raftmft.text.display import clipped
 
 MIN_RSA_BITS = 2048
-CERTIFICATE = {"fingerprint": str, "subject": str, "issuer": str, "serial": str, "algorithm": str, "valid_from": str,
-               "expires": str, "usage": str, "state": str, "active_from": (str, None), "pem": str}
+CERTIFICATE = {
+    "fingerprint": str,
+    "subject": str,
+    "issuer": str,
+    "serial": str,
+    "algorithm": str,
+    "valid_from": str,
+    "expires": str,
+    "usage": str,
+    "state": str,
+    "active_from": (str, None),
+    "pem": str,
+}
 
 
 class Facts(NamedTuple):
@@ -39,9 +50,15 @@ def facts_of(der: bytes) -> Facts:
         key = None
     if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         raise ValueError("AS2 does not support the type of this certificate's key; use one with an RSA key")
-    return Facts(clipped(one.subject.rfc4514_string(), 200), clipped(one.issuer.rfc4514_string(), 200),
-                 f"{one.serial_number:X}", "RSA" if isinstance(key, rsa.RSAPublicKey) else "ECDSA", key.key_size,
-                 int(one.not_valid_before_utc.timestamp()) * 1000, int(one.not_valid_after_utc.timestamp()) * 1000)
+    return Facts(
+        clipped(one.subject.rfc4514_string(), 200),
+        clipped(one.issuer.rfc4514_string(), 200),
+        f"{one.serial_number:X}",
+        "RSA" if isinstance(key, rsa.RSAPublicKey) else "ECDSA",
+        key.key_size,
+        int(one.not_valid_before_utc.timestamp()) * 1000,
+        int(one.not_valid_after_utc.timestamp()) * 1000,
+    )
 
 
 def described(profile: Profile, now_ms: int) -> list[dict[str, Any]]:
@@ -51,9 +68,19 @@ def described(profile: Profile, now_ms: int) -> list[dict[str, Any]]:
         facts, is_scheduled = facts_of(one.der), one is not active and (one.active_ms or 0) > now_ms
         active_from = iso(one.active_ms or 0) if is_scheduled else None
         state = "active" if one is active else "scheduled" if is_scheduled else "accepted"
-        result.append({
-            "fingerprint": fingerprint_of(one.der), "subject": facts.subject, "issuer": facts.issuer,
-            "serial": facts.serial, "algorithm": f"{facts.algorithm} {facts.bits}", "valid_from": iso(facts.begin_ms),
-            "expires": iso(facts.end_ms), "usage": one.usage, "active_from": active_from, "pem": pem_of(one.der),
-            "state": "expired" if isinstance(profile, Partner) and not profile.accepts(one, now_ms) else state})
+        result.append(
+            {
+                "fingerprint": fingerprint_of(one.der),
+                "subject": facts.subject,
+                "issuer": facts.issuer,
+                "serial": facts.serial,
+                "algorithm": f"{facts.algorithm} {facts.bits}",
+                "valid_from": iso(facts.begin_ms),
+                "expires": iso(facts.end_ms),
+                "usage": one.usage,
+                "active_from": active_from,
+                "pem": pem_of(one.der),
+                "state": "expired" if isinstance(profile, Partner) and not profile.accepts(one, now_ms) else state,
+            }
+        )
     return result

@@ -23,8 +23,9 @@ class Authority:
     Every method that returns a key raises RaftmftError while this node lacks the cluster key or is catching up.
     """
 
-    def __init__(self, state: ReplicatedState, file: Path, unsealed: Callable[[], bytes],
-                 clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, state: ReplicatedState, file: Path, unsealed: Callable[[], bytes], clock_ms: Callable[[], int]
+    ) -> None:
         self._state, self._unsealed, self._clock_ms = state, unsealed, clock_ms
         self._first = AuthorityRow(certificate_pem(x509.load_pem_x509_certificate(file.read_bytes())).decode())
 
@@ -53,9 +54,11 @@ class Authority:
     def file_content(self) -> bytes:
         """Returns what keys/ca.crt should contain according to the local state."""
         trusted = [row for row in self.rows() if row.is_trusted]
-        return authority_file.encode((row.certificate.encode() for row in self.bundle()),
-                                     (row.certificate.encode() for row in trusted[1:]),
-                                     (row.cross.encode() for row in trusted[:-1]))
+        return authority_file.encode(
+            (row.certificate.encode() for row in self.bundle()),
+            (row.certificate.encode() for row in trusted[1:]),
+            (row.cross.encode() for row in trusted[:-1]),
+        )
 
     def keys(self) -> list[bytes]:
         """Returns the private keys, in the order of `rows`."""

@@ -47,9 +47,19 @@ Execute = Callable[[Command], Awaitable[Outcome]]
 class ClusterKeys:
     """Owns the key ring, and calls each of `users` whenever the current key changes. `run` must be running."""
 
-    def __init__(self, ring: KeyRing, retired: RetiredKeys, seed: Seed, state: ReplicatedState, links: PeerLinks,
-                 users: Sequence[Rekey], *, leads: Callable[[], bool], voters: Callable[[], Sequence[str]],
-                 execute: Execute) -> None:
+    def __init__(
+        self,
+        ring: KeyRing,
+        retired: RetiredKeys,
+        seed: Seed,
+        state: ReplicatedState,
+        links: PeerLinks,
+        users: Sequence[Rekey],
+        *,
+        leads: Callable[[], bool],
+        voters: Callable[[], Sequence[str]],
+        execute: Execute,
+    ) -> None:
         self._ring, self._seed, self._state, self._links, self._users = ring, seed, state, links, users
         self._retired, self._leads, self._voters, self._execute = retired, leads, voters, execute
         self._rotation: Rotation | None = None
@@ -154,8 +164,10 @@ class ClusterKeys:
             self._lacking, self._quiet_since = name, trio.current_time()
         elif trio.current_time() - self._quiet_since > COMPLAIN_EVERY_S:
             self._quiet_since = trio.current_time()
-            log.warning("this node lacks the cluster key %s, and no connected member has provided it; retrying",
-                        name or "(the first)")
+            log.warning(
+                "this node lacks the cluster key %s, and no connected member has provided it; retrying",
+                name or "(the first)",
+            )
 
     # --- rotation -----------------------------------------------------------------------------------------------------
     async def _rotate(self) -> None:
@@ -177,15 +189,26 @@ class ClusterKeys:
         host_keys, host_keys_at = unseal(old, HOST_KEY, settings.sealed_host_key), settings.host_keys_at
         authority_key = unseal(old, AUTHORITY_KEY, settings.sealed_ca_key)
         log.warning("rotating the cluster key to %s", rotation.name)
-        await self._execute(KeyRotate(
-            rotation.base, rotation.name, seal(rotation.key, HOST_KEY, host_keys),
-            seal(rotation.key, AUTHORITY_KEY, authority_key), rotation.owed, host_keys_at,
-            resealed(old, rotation.key, settings.sealed_vault)))
+        await self._execute(
+            KeyRotate(
+                rotation.base,
+                rotation.name,
+                seal(rotation.key, HOST_KEY, host_keys),
+                seal(rotation.key, AUTHORITY_KEY, authority_key),
+                rotation.owed,
+                host_keys_at,
+                resealed(old, rotation.key, settings.sealed_vault),
+            )
+        )
 
     async def _give(self, rotation: Rotation, member: str) -> None:
         try:
-            await self._links.request(member, OFFER, {"base": rotation.base, "name": rotation.name,
-                                                      "key": rotation.key}, timeout_s=ASK_TIMEOUT_S)
+            await self._links.request(
+                member,
+                OFFER,
+                {"base": rotation.base, "name": rotation.name, "key": rotation.key},
+                timeout_s=ASK_TIMEOUT_S,
+            )
             rotation.holders.add(member)
         except (PeerUnreachable, RequestFailed, RequestLost) as error:
             log.info("%s has not accepted the new cluster key yet: %s", member, error, extra=fields(member=member))

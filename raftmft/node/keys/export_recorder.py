@@ -47,8 +47,9 @@ async def _record(path: Path, me: str, settings: Settings, epoch: Epoch) -> None
             raise RaftmftError(rejection.text)
         is_valid = rejection is None
     if not is_valid:
-        log.warning("%s does not describe a key export of this cluster, and is deleted; run raftmft key export again",
-                    path)
+        log.warning(
+            "%s does not describe a key export of this cluster, and is deleted; run raftmft key export again", path
+        )
     await trio.to_thread.run_sync(path.unlink)
 
 

@@ -72,16 +72,19 @@ def _check_of(stored: str) -> Check:
         if re.match(start, stored):
             match = re.fullmatch(start + rest, stored) if len(stored) <= MAX_HASH_CHARS else None
             if match is None:
-                raise _Unusable(f"the {name} password hash is damaged or in an unsupported form; copy the complete "
-                                f"hash, or {_RESET_HINT}")
+                raise _Unusable(
+                    f"the {name} password hash is damaged or in an unsupported form; copy the complete "
+                    f"hash, or {_RESET_HINT}"
+                )
             return read(match)
     raise _Unusable(f"the password hash is not one of {', '.join(scheme[0] for scheme in _SCHEMES)}; {_RESET_HINT}")
 
 
 def _bound(what: str, value: int, most: int) -> None:
     if value > most:
-        raise _Unusable(f"the password hash is too expensive to verify ({what}: {value}, at most {most}); "
-                        f"{_RESET_HINT}")
+        raise _Unusable(
+            f"the password hash is too expensive to verify ({what}: {value}, at most {most}); {_RESET_HINT}"
+        )
 
 
 def _argon2(match: re.Match[str]) -> Check:
@@ -94,8 +97,9 @@ def _argon2(match: re.Match[str]) -> Check:
 
 def _bcrypt(match: re.Match[str]) -> Check:
     _bound("cost", int(match[1]), MAX_BCRYPT_COST)
-    return lambda password: b"\0" not in password and bcrypt.checkpw(password[:BCRYPT_PASSWORD_BYTES],
-                                                                     match[0].encode())
+    return lambda password: (
+        b"\0" not in password and bcrypt.checkpw(password[:BCRYPT_PASSWORD_BYTES], match[0].encode())
+    )
 
 
 def _pbkdf2(match: re.Match[str]) -> Check:
@@ -109,7 +113,8 @@ def _pbkdf2(match: re.Match[str]) -> Check:
     blocks = -(-len(wanted) // hashlib.new(digest).digest_size)
     _bound("rounds", int(rounds) * blocks, MAX_PBKDF2_ROUNDS)
     return lambda password: hmac.compare_digest(
-        hashlib.pbkdf2_hmac(digest, password, salt, int(rounds), len(wanted)), wanted)
+        hashlib.pbkdf2_hmac(digest, password, salt, int(rounds), len(wanted)), wanted
+    )
 
 
 def _yescrypt(match: re.Match[str]) -> Check:
@@ -130,8 +135,10 @@ def _md5_crypt(match: re.Match[str]) -> Check:
 
 def _by_libcrypt(stored: str, cheap_setting: str) -> Check:
     if not _is_computed(cheap_setting):
-        raise _Unusable(f"this host's libcrypt cannot check hashes that begin with {stored[:3]}; install libxcrypt "
-                        f"(Debian: libcrypt1), or {_RESET_HINT}")
+        raise _Unusable(
+            f"this host's libcrypt cannot check hashes that begin with {stored[:3]}; install libxcrypt "
+            f"(Debian: libcrypt1), or {_RESET_HINT}"
+        )
     # C would treat a zero byte as the end of the password.
     return lambda password: b"\0" not in password and hmac.compare_digest(_crypt(password, stored), stored.encode())
 
@@ -161,8 +168,12 @@ def _crypt_r() -> Callable[..., bytes | None] | None:
 
 
 _SCHEMES: tuple[tuple[str, str, str, Callable[[re.Match[str]], Check]], ...] = (
-    ("argon2", r"\$argon2(?:id|i|d)\$",
-     rf"(?:v=1[69]\$)?m={_COUNT},t={_COUNT},p={_COUNT}\${_BASE64}{{11,}}\${_BASE64}{{16,}}", _argon2),
+    (
+        "argon2",
+        r"\$argon2(?:id|i|d)\$",
+        rf"(?:v=1[69]\$)?m={_COUNT},t={_COUNT},p={_COUNT}\${_BASE64}{{11,}}\${_BASE64}{{16,}}",
+        _argon2,
+    ),
     ("yescrypt", r"\$y\$", rf"j([./0-9A-Za-j])([./0-9A-Za-j])\${_DIGIT}{{0,86}}\${_DIGIT}{{43}}", _yescrypt),
     ("sha512-crypt", r"\$6\$", rf"{_ROUNDS}{_SALT}{{0,16}}\${_DIGIT}{{86}}", _sha_crypt),
     ("sha256-crypt", r"\$5\$", rf"{_ROUNDS}{_SALT}{{0,16}}\${_DIGIT}{{43}}", _sha_crypt),

@@ -52,8 +52,9 @@ ATTEMPTS = 5
 class HostKeys:
     """Proposes changes of the host keys. `run` runs on every member, and completes rotations on the leader."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, keys: ClusterKeys, driver: RaftDriver,
-                 clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, keys: ClusterKeys, driver: RaftDriver, clock_ms: Callable[[], int]
+    ) -> None:
         self._state, self._epoch, self._keys, self._driver, self._clock_ms = state, epoch, keys, driver, clock_ms
 
     def list(self) -> tuple[HostKey, ...]:
@@ -69,8 +70,15 @@ class HostKeys:
         except KeyMissing:
             return []
 
-    async def change(self, change: str, new: Sequence[SSHKey] = (), *, lines: Sequence[str] = (), overlap_ms: int = 0,
-                     actor: str = "") -> None:
+    async def change(
+        self,
+        change: str,
+        new: Sequence[SSHKey] = (),
+        *,
+        lines: Sequence[str] = (),
+        overlap_ms: int = 0,
+        actor: str = "",
+    ) -> None:
         """Commits a change (core/identity/credentials/host_keys.py) for the `new` keys, or for those with these
         `lines`.
 
@@ -84,12 +92,14 @@ class HostKeys:
             private: Mapping[str, bytes] = {**self._keys.host_keys(), **{line: data for data, line in new}}
             unlisted = {*self._unlisted()}.intersection(lines)
             try:
-                left = after([key for key in self.list() if key.line not in unlisted], change, lines, overlap_ms,
-                             machine.now_ms)
+                left = after(
+                    [key for key in self.list() if key.line not in unlisted], change, lines, overlap_ms, machine.now_ms
+                )
             except Refuse as refusal:
                 raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
-            sealed = seal(self._keys.present(), HOST_KEY, join_keys(
-                private[key.line] for key in left if key.state != PREVIOUS))
+            sealed = seal(
+                self._keys.present(), HOST_KEY, join_keys(private[key.line] for key in left if key.state != PREVIOUS)
+            )
             try:
                 await self._epoch.value(HostKeyChange(change, tuple(lines), overlap_ms, base, key, sealed, actor))
                 return

@@ -20,8 +20,11 @@ from raftmft.text.encodings import unquoted
 
 MAX_CHARS = 1 << 20
 _PRIVATE = re.compile(r"PRIVATE KEY-----|PRIVATE KEY ----|^PuTTY-User-Key-File", re.MULTILINE)
-_BLOCK = re.compile(r"-----BEGIN (?:RSA )?PUBLIC KEY-----.*?-----END (?:RSA )?PUBLIC KEY-----|"
-                    r"---- BEGIN SSH2 PUBLIC KEY ----(.*?)---- END SSH2 PUBLIC KEY ----", re.DOTALL)
+_BLOCK = re.compile(
+    r"-----BEGIN (?:RSA )?PUBLIC KEY-----.*?-----END (?:RSA )?PUBLIC KEY-----|"
+    r"---- BEGIN SSH2 PUBLIC KEY ----(.*?)---- END SSH2 PUBLIC KEY ----",
+    re.DOTALL,
+)
 _QUOTES = "\"'`\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb"
 _CERTIFICATE = "-cert-v01@openssh.com"
 _TYPE = "|".join(map(re.escape, KEY_TYPES))
@@ -36,8 +39,10 @@ def read_public_keys(text: str) -> list[str]:
     Raises ValueError if there is no key or a key cannot be read. The message does not quote the text.
     """
     if _PRIVATE.search(text):
-        raise ValueError("this is a private key; give the public key (the .pub file) instead, which ssh-keygen -y -f "
-                         "FILE prints and PuTTYgen shows for a .ppk file")
+        raise ValueError(
+            "this is a private key; give the public key (the .pub file) instead, which ssh-keygen -y -f "
+            "FILE prints and PuTTYgen shows for a .ppk file"
+        )
     if len(text) > MAX_CHARS:
         raise ValueError(f"the text is too long for public keys; the limit is {MAX_CHARS} characters")
     if "\0" in text:
@@ -78,11 +83,15 @@ def _lines(text: str, start: int, end: int) -> list[str]:
         if kind not in KEY_TYPES:
             if _PROSE.match(line):
                 continue
-            if _CERTIFICATE in (options[-len(_CERTIFICATE):], kind[-len(_CERTIFICATE):]):
-                raise ValueError("this is a certificate, not a key; give the key's own .pub file, or register the "
-                                 "certificate authority with raftmft user-ca add")
-            raise ValueError(f"line {first + at - 1} is not a public key; expected 'type base64 comment', where type "
-                             f"is one of {', '.join(KEY_TYPES)}")
+            if _CERTIFICATE in (options[-len(_CERTIFICATE) :], kind[-len(_CERTIFICATE) :]):
+                raise ValueError(
+                    "this is a certificate, not a key; give the key's own .pub file, or register the "
+                    "certificate authority with raftmft user-ca add"
+                )
+            raise ValueError(
+                f"line {first + at - 1} is not a public key; expected 'type base64 comment', where type "
+                f"is one of {', '.join(KEY_TYPES)}"
+            )
         while not comment and "".join(lines[at : at + 1]) and len(blob) < MAX_LINE_CHARS and not _is_whole(kind, blob):
             more, comment = (*lines[at].split(None, 1), "")[:2]
             blob, at = blob.rstrip("=") + more.strip(_QUOTES), at + 1
@@ -123,5 +132,6 @@ def _of_pem(block: str) -> str:
         key = serialization.load_pem_public_key(text.encode("ascii", "replace"))
         return key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
     except (ValueError, UnsupportedAlgorithm):
-        raise ValueError("the public key (PEM) is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA "
-                         "key") from None
+        raise ValueError(
+            "the public key (PEM) is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA key"
+        ) from None

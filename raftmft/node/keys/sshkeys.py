@@ -28,7 +28,10 @@ SSHKey = tuple[bytes, str]
 """(OpenSSH private key, public line)."""
 _Private = Ed25519PrivateKey | ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _CURVES: dict[str, type[ec.SECP256R1 | ec.SECP384R1 | ec.SECP521R1]] = {
-    "ecdsa-sha2-nistp256": ec.SECP256R1, "ecdsa-sha2-nistp384": ec.SECP384R1, "ecdsa-sha2-nistp521": ec.SECP521R1}
+    "ecdsa-sha2-nistp256": ec.SECP256R1,
+    "ecdsa-sha2-nistp384": ec.SECP384R1,
+    "ecdsa-sha2-nistp521": ec.SECP521R1,
+}
 _BLOCK = re.compile(rb"-----BEGIN OPENSSH PRIVATE KEY-----\n(.*?)-----END OPENSSH PRIVATE KEY-----\n", re.DOTALL)
 _NEEDS_PASSPHRASE = "the key is protected by a passphrase; provide it with --passphrase-file"
 _MAGIC = b"openssh-key-v1\0"
@@ -63,15 +66,17 @@ def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
     try:
         key = load(data, passphrase)
     except TypeError:  # cryptography raises this for a missing or an unexpected passphrase.
-        raise ConfigError(_NEEDS_PASSPHRASE if passphrase is None
-                          else "the key has no passphrase; omit --passphrase-file") from None
+        raise ConfigError(
+            _NEEDS_PASSPHRASE if passphrase is None else "the key has no passphrase; omit --passphrase-file"
+        ) from None
     except (ValueError, UnsupportedAlgorithm) as error:
         if passphrase is not None:
             raise ConfigError("the key cannot be decrypted: the passphrase is wrong, or the file is damaged") from None
         if "assword" in str(error):
             raise ConfigError(_NEEDS_PASSPHRASE) from None
-        raise ConfigError("the private key is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA key"
-                          ) from None
+        raise ConfigError(
+            "the private key is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA key"
+        ) from None
     if not isinstance(key, _Private):
         raise ConfigError("a host key must be an Ed25519, ECDSA or RSA key")
     private, line = _written(key)
@@ -104,16 +109,17 @@ def _line_of(body: bytes) -> str:
         at = len(_MAGIC)
         for _ in range(3):  # cipher, key derivation, its options
             at += 4 + struct.unpack_from(">I", data, at)[0]
-        size, = struct.unpack_from(">I", data, at + 4)  # skips the number of keys
+        (size,) = struct.unpack_from(">I", data, at + 4)  # skips the number of keys
         blob = data[at + 8 : at + 8 + size]
-        length, = struct.unpack_from(">I", blob)
+        (length,) = struct.unpack_from(">I", blob)
         return f"{blob[4 : 4 + length].decode('ascii')} {base64.b64encode(blob).decode()}"
     except (struct.error, binascii.Error) as error:
         raise ValueError(f"an SSH private key is damaged ({type(error).__name__})") from None
 
 
 def _written(key: _Private) -> SSHKey:
-    private = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH,
-                                serialization.NoEncryption())
+    private = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    )
     public = key.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
     return private, public.decode()

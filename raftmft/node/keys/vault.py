@@ -85,7 +85,7 @@ class Vault:
         number = _NUMBER.unpack_from(sealed)[0] if len(sealed) >= _NUMBER.size else len(keys)
         if number >= len(keys):
             raise SealBroken(f"the key of the sealed secret {name!r} is not in this cluster's vault")
-        return unseal(keys[number], name, sealed[_NUMBER.size:])
+        return unseal(keys[number], name, sealed[_NUMBER.size :])
 
     def content_keys(self) -> list[bytes]:
         """Returns the keys for stored content, oldest first; none without a vault. Raises KeyMissing or SealBroken."""

@@ -31,9 +31,14 @@ MAX_BANNED_WAITING = 256
 class PortAdmission:
     """Keep `run` running. `half_open_of` returns a worker's connections on this port that have not logged in."""
 
-    def __init__(self, workers: Workers, rules: ListenerPolicy,
-                 half_open_of: Callable[[Worker], dict[int, tuple[str, float]]],
-                 on_drop: Callable[[str], None], fresh_s: float = FRESH_S) -> None:
+    def __init__(
+        self,
+        workers: Workers,
+        rules: ListenerPolicy,
+        half_open_of: Callable[[Worker], dict[int, tuple[str, float]]],
+        on_drop: Callable[[str], None],
+        fresh_s: float = FRESH_S,
+    ) -> None:
         self._workers, self._rules, self._half_open_of, self._on_drop = workers, rules, half_open_of, on_drop
         self.fresh_s, self.rates, self.pending = fresh_s, AddressRates(), PendingLogins()
         self.rate = Stage("rate", FairQueue(math.inf, 1, descriptors.share(MAX_WAITING)))
@@ -72,8 +77,11 @@ class PortAdmission:
             async with nullcontext() if self._is_uncontended() else self._place(connection, client):
                 yield
             await trio.sleep(BANNED_TURN_S)
-            while any(address == client and deadline > trio.current_time() for worker in self._workers.live.values()
-                      for address, deadline in self._half_open_of(worker).values()):
+            while any(
+                address == client and deadline > trio.current_time()
+                for worker in self._workers.live.values()
+                for address, deadline in self._half_open_of(worker).values()
+            ):
                 await trio.sleep(BANNED_TURN_S)
 
     @asynccontextmanager
@@ -103,11 +111,19 @@ class PortAdmission:
 
     def _decide(self, nursery: trio.Nursery) -> None:
         limit_s, queue = self._rules.limit_s(), self.handshake.queue
-        found = {client: (worker, number, deadline - limit_s) for worker in self._workers.live.values()
-                 for number, (client, deadline) in self._half_open_of(worker).items()
-                 if not self.pending.is_parked(client)}
-        decision = self._observed.decide({client: one[2] for client, one in found.items()}, self.pending,
-                                         queue.waiting, self._rules.startups(), trio.current_time())
+        found = {
+            client: (worker, number, deadline - limit_s)
+            for worker in self._workers.live.values()
+            for number, (client, deadline) in self._half_open_of(worker).items()
+            if not self.pending.is_parked(client)
+        }
+        decision = self._observed.decide(
+            {client: one[2] for client, one in found.items()},
+            self.pending,
+            queue.waiting,
+            self._rules.startups(),
+            trio.current_time(),
+        )
         for client in decision.drop:
             worker, number, _ = found[client]
             del self._half_open_of(worker)[number]

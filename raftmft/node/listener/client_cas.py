@@ -33,9 +33,15 @@ def describe(certificate: bytes) -> ClientCa:
             extensions = [one.value for one in parsed.extensions]
         is_ca = any(one.ca for one in extensions if isinstance(one, x509.BasicConstraints))
         has_usage = all(x509.OID_CLIENT_AUTH in one for one in extensions if isinstance(one, x509.ExtendedKeyUsage))
-        return ClientCa(certificate_lists.fingerprint_of(certificate), parsed.subject.rfc4514_string(),
-                        parsed.not_valid_after_utc, parsed.not_valid_before_utc,
-                        is_ca, parsed.subject == parsed.issuer, has_usage)
+        return ClientCa(
+            certificate_lists.fingerprint_of(certificate),
+            parsed.subject.rfc4514_string(),
+            parsed.not_valid_after_utc,
+            parsed.not_valid_before_utc,
+            is_ca,
+            parsed.subject == parsed.issuer,
+            has_usage,
+        )
     except (ValueError, x509.InvalidVersion):
         raise ValueError("a certificate is damaged; export it again in PEM format") from None
 

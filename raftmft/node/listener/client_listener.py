@@ -92,16 +92,25 @@ class ClientListener:
     RATE_FACTOR = 1
     """The multiple of `login.rate_per_address` that applies to this port."""
 
-    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
-                 choose: Callable[[Collection[str]], str | None],
-                 relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
-                 can_serve: Callable[[], bool] = lambda: True, *,
-                 proxy_limit_s: float = PROXY_LIMIT_S, patience_s: float = PATIENCE_S,
-                 refusal_limit_s: float = REFUSAL_LIMIT_S, closing_s: float = CLOSING_S,
-                 fresh_s: float = FRESH_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        workers: Workers,
+        rules: ListenerPolicy,
+        choose: Callable[[Collection[str]], str | None],
+        relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
+        can_serve: Callable[[], bool] = lambda: True,
+        *,
+        proxy_limit_s: float = PROXY_LIMIT_S,
+        patience_s: float = PATIENCE_S,
+        refusal_limit_s: float = REFUSAL_LIMIT_S,
+        closing_s: float = CLOSING_S,
+        fresh_s: float = FRESH_S,
+    ) -> None:
         self._me, self._workers, self._rules, self._choose, self._relay = me, workers, rules, choose, relay
-        self.admission = PortAdmission(workers, rules, self._half_open_of, partial(self._record_close, "dropped"),
-                                       fresh_s)
+        self.admission = PortAdmission(
+            workers, rules, self._half_open_of, partial(self._record_close, "dropped"), fresh_s
+        )
         self._nursery: trio.Nursery | None = None
         self.proxy_limit_s, self.patience_s = proxy_limit_s, patience_s
         self.refusal_limit_s, self.closing_s = refusal_limit_s, closing_s
@@ -115,8 +124,9 @@ class ClientListener:
         self._connections: dict[trio.CancelScope, Address | None] = {}
         self._queued_from: dict[trio.CancelScope, str] = {}
         self._headers: dict[socket.socket, ProxyHeader] = {}
-        self._logs = {what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING)
-                      for what in _CLOSE_MESSAGES}
+        self._logs = {
+            what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING) for what in _CLOSE_MESSAGES
+        }
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
         self.accepted = 0
         self.counts: Counter[str] = Counter()
@@ -246,8 +256,12 @@ class ClientListener:
                 return
             except OSError as error:
                 scope.deadline = deadline
-                self._untaken.say("member %s did not accept a connection (%s); trying another", target, error,
-                                  extra=fields(member=target, address=client))
+                self._untaken.say(
+                    "member %s did not accept a connection (%s); trying another",
+                    target,
+                    error,
+                    extra=fields(member=target, address=client),
+                )
             finally:
                 del self._relayed_at[scope]
         if target is None:
@@ -288,11 +302,21 @@ class ClientListener:
             self._record_close("banned", client)
         return is_banned
 
-    async def _queue(self, worker: Worker, arrived: socket.socket, client: str, left_s: float, by: str,
-                     task_status: trio.TaskStatus[None]) -> None:
+    async def _queue(
+        self,
+        worker: Worker,
+        arrived: socket.socket,
+        client: str,
+        left_s: float,
+        by: str,
+        task_status: trio.TaskStatus[None],
+    ) -> None:
         """Takes over a connection until it has a place, which may outlast the time limits of relays and gateways."""
-        with (self._greeted(worker, arrived, client, by) as greeted,
-              socket.socket(fileno=arrived.detach()) as connection, trio.CancelScope() as scope):
+        with (
+            self._greeted(worker, arrived, client, by) as greeted,
+            socket.socket(fileno=arrived.detach()) as connection,
+            trio.CancelScope() as scope,
+        ):
             task_status.started()
             self._connections[scope] = parse_host(client)
             self._queued_from[scope] = by
@@ -340,8 +364,12 @@ class ClientListener:
             elif self._nursery is not None:
                 await self._nursery.start(self._queue, worker, connection, client, deadline - trio.current_time(), by)
         except OSError as error:
-            log.warning("worker %d did not accept a connection: %s", worker.number, error,
-                        extra=fields(worker=worker.number, address=client))
+            log.warning(
+                "worker %d did not accept a connection: %s",
+                worker.number,
+                error,
+                extra=fields(worker=worker.number, address=client),
+            )
             connection.close()
 
     async def _refuse_one_more_file(self, connection: socket.socket) -> None:
@@ -382,18 +410,21 @@ class ClientListener:
     def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
         return worker.half_open
 
-    async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
-                         by: str) -> None:
+    async def _hand_over(
+        self, worker: Worker, connection: socket.socket, client: str, deadline: float, by: str
+    ) -> None:
         self.origins.note(client, by)
         await worker.hand_over(connection, client, deadline, gateway=gateway_of(by))
 
     @contextmanager
     def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
         """Sends what the client, or the member that relays it, expects promptly, and lasts while the client waits."""
+
         async def hand_over(chosen: Worker, connection: socket.socket, deadline: float) -> None:
             self.origins.note(client, by)
-            await chosen.hand_over(connection, client, deadline, identification=SSH_IDENTIFICATION,
-                                   gateway=gateway_of(by))
+            await chosen.hand_over(
+                connection, client, deadline, identification=SSH_IDENTIFICATION, gateway=gateway_of(by)
+            )
 
         send_greeting(arrived, SSH_IDENTIFICATION)
         yield Greeted(hand_over, refusal(Overloaded.TEXT).removeprefix(SSH_IDENTIFICATION))

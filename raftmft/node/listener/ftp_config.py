@@ -24,10 +24,15 @@ def ftp_config(settings: Settings, machine: Machine, listen: str) -> FtpConfig:
     lenient = [gateway.name for gateway in gateways if not requiring(gateway, gateways)]
     return FtpConfig(
         lenient_gateways=lenient if machine.settings.level >= RELEASE_0_5 else None,
-        listen=listen, passive_ports=settings.ftp_passive_ports, advertise=settings.ftp_advertise,
+        listen=listen,
+        passive_ports=settings.ftp_passive_ports,
+        advertise=settings.ftp_advertise,
         own_ports=list(settings.tcp_ports.values()),
         trusted_proxies=[str(network) for network in options.get("proxy.trusted")],
         plain_networks=[str(network) for network in options.get(FTP_PLAIN_KEY)],
-        allows_active=options.get(FTP_ACTIVE_KEY) == ON, requires_session_reuse=options.get(FTP_REUSE_KEY) == ON,
-        client_cas=b"".join(options.get(FTP_CAS_KEY)), keepalive_s=options.get(KEEPALIVE_KEY),
-        ascii_allows_nul=options.get(FTP_NUL_KEY) == ON)
+        allows_active=options.get(FTP_ACTIVE_KEY) == ON,
+        requires_session_reuse=options.get(FTP_REUSE_KEY) == ON,
+        client_cas=b"".join(options.get(FTP_CAS_KEY)),
+        keepalive_s=options.get(KEEPALIVE_KEY),
+        ascii_allows_nul=options.get(FTP_NUL_KEY) == ON,
+    )

@@ -33,8 +33,17 @@ class FtpListener(TlsListener):
 
     PROTOCOL = FTPS
 
-    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy, routing: FtpRouting, relays: Relays,
-                 origins: Origins, *, is_implicit: bool) -> None:
+    def __init__(
+        self,
+        me: str,
+        workers: Workers,
+        rules: ListenerPolicy,
+        routing: FtpRouting,
+        relays: Relays,
+        origins: Origins,
+        *,
+        is_implicit: bool,
+    ) -> None:
         super().__init__(me, workers, rules, routing.choose, self._relay_session, lambda: not routing.unavailable())
         self._routing, self._relays, self._is_implicit = routing, relays, is_implicit
         self.origins = origins
@@ -58,16 +67,19 @@ class FtpListener(TlsListener):
             elif preface.audience == self._routing.audience:
                 self._prefaces[connection] = ftp
                 try:
-                    await self.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000,
-                                       preface.source)
+                    await self.arrived(
+                        connection, (preface.address, preface.port), preface.limit_ms / 1000, preface.source
+                    )
                 finally:
                     del self._prefaces[connection]
 
-    async def _relay_session(self, connection: socket.socket, client: str, target: str,
-                             left_s: Callable[[], float]) -> None:
+    async def _relay_session(
+        self, connection: socket.socket, client: str, target: str, left_s: Callable[[], float]
+    ) -> None:
         ftp = FtpPreface(secrets.token_bytes(NONCE_SIZE), self._is_implicit, connection in self._headers)
-        await self._relays.relay(connection, client, target, left_s, FTPS, self._routing.audience, ftp,
-                                 self._dialed_host(connection))
+        await self._relays.relay(
+            connection, client, target, left_s, FTPS, self._routing.audience, ftp, self._dialed_host(connection)
+        )
 
     def _dialed_host(self, connection: socket.socket) -> str:
         header = self._headers.get(connection)
@@ -88,21 +100,37 @@ class FtpListener(TlsListener):
     def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
         return worker.ftp_half_open
 
-    async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
-                         by: str) -> None:
+    async def _hand_over(
+        self, worker: Worker, connection: socket.socket, client: str, deadline: float, by: str
+    ) -> None:
         ftp = self._prefaces.get(connection) or FtpPreface(b"", self._is_implicit, connection in self._headers)
         self.origins.note(client, by)
-        await worker.hand_over_ftp(connection, client, deadline, is_implicit=ftp.is_implicit, is_proxied=ftp.is_proxied,
-                                   server_host=self._dialed_host(connection), session=ftp.session,
-                                   gateway=gateway_of(by))
+        await worker.hand_over_ftp(
+            connection,
+            client,
+            deadline,
+            is_implicit=ftp.is_implicit,
+            is_proxied=ftp.is_proxied,
+            server_host=self._dialed_host(connection),
+            session=ftp.session,
+            gateway=gateway_of(by),
+        )
 
     @contextmanager
     def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
         async def hand_over(chosen: Worker, connection: socket.socket, deadline: float) -> None:
             self.origins.note(client, by)
             await (worker if ftp.session else chosen).hand_over_ftp(  # the acknowledgment has named the worker
-                connection, client, deadline, is_implicit=ftp.is_implicit, is_proxied=ftp.is_proxied,
-                server_host=server_host, session=ftp.session, is_acknowledged=True, gateway=gateway_of(by))
+                connection,
+                client,
+                deadline,
+                is_implicit=ftp.is_implicit,
+                is_proxied=ftp.is_proxied,
+                server_host=server_host,
+                session=ftp.session,
+                is_acknowledged=True,
+                gateway=gateway_of(by),
+            )
             if (link := self._early_links.pop(ftp.session, None)) is not None:
                 with link:
                     await worker.pass_file(NewFtpLink(ftp.session), link.fileno())

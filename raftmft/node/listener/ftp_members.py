@@ -38,8 +38,9 @@ class MemberFtp:
 class FtpMembers:
     """Asks the members. `unavailable` returns why this node begins no FTP sessions, or ""."""
 
-    def __init__(self, me: str, settings: Settings, links: PeerLinks, view: ClusterView,
-                 unavailable: Callable[[], str]) -> None:
+    def __init__(
+        self, me: str, settings: Settings, links: PeerLinks, view: ClusterView, unavailable: Callable[[], str]
+    ) -> None:
         self._me, self._settings, self._links, self._view = me, settings, links, view
         self._unavailable = unavailable
         links.handle(OPERATION, self._answer)
@@ -49,8 +50,13 @@ class FtpMembers:
         settings = self._settings
         if not settings.has_ftp:
             return MemberFtp()
-        return MemberFtp(settings.ftp_port, settings.ftp_implicit_port, settings.ftp_passive_ports,
-                         settings.ftp_advertise, self._unavailable())
+        return MemberFtp(
+            settings.ftp_port,
+            settings.ftp_implicit_port,
+            settings.ftp_passive_ports,
+            settings.ftp_advertise,
+            self._unavailable(),
+        )
 
     async def collect(self) -> list[tuple[MemberRow, MemberFtp | None]]:
         """Returns the members by name, each with its settings, or with None if it does not answer in ASK_LIMIT_S."""
@@ -63,9 +69,13 @@ class FtpMembers:
                     answer = await self._links.request(member, OPERATION, timeout_s=ASK_LIMIT_S)
                 except RequestFailed:  # its version has no FTP
                     answer = asdict(MemberFtp())
-                answers[member] = MemberFtp(int(answer["port"]), int(answer["implicit_port"]),
-                                            str(answer["passive_ports"]), str(answer["advertise"]),
-                                            str(answer["unavailable"]))
+                answers[member] = MemberFtp(
+                    int(answer["port"]),
+                    int(answer["implicit_port"]),
+                    str(answer["passive_ports"]),
+                    str(answer["advertise"]),
+                    str(answer["unavailable"]),
+                )
 
         async with trio.open_nursery() as nursery:
             for member in members:

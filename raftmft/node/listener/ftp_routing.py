@@ -73,8 +73,12 @@ class FtpRouting:
         """Whether there is a live member in a serving mode to which this node may relay."""
         view = self._node.view
         return self._is_on() and any(
-            member != self._node.me and view.alive(member) and load["mode"] in SERVING
-            and load["ftps_audience"] == self.audience for member, load in view.loads().items())
+            member != self._node.me
+            and view.alive(member)
+            and load["mode"] in SERVING
+            and load["ftps_audience"] == self.audience
+            for member, load in view.loads().items()
+        )
 
     def stays_here(self, client: str) -> bool:
         """Whether the client may omit TLS. Its password and files must not cross the network between the members."""
@@ -92,5 +96,9 @@ class FtpRouting:
     def _is_on(self) -> bool:
         """Workers get their FTP settings only when the first epoch has begun."""
         machine = self._node.state.machine
-        return bool(self.audience and self._node.epoch.begun.is_set() and machine.settings.level >= RELEASE_0_4
-                    and machine.options.get(FTP_ROUTING_KEY) == ON)
+        return bool(
+            self.audience
+            and self._node.epoch.begun.is_set()
+            and machine.settings.level >= RELEASE_0_4
+            and machine.options.get(FTP_ROUTING_KEY) == ON
+        )

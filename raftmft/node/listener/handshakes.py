@@ -52,13 +52,16 @@ class Handshakes:
         """Records a connection, which may complete its login before the next call of `decide`."""
         self._since_s[client] = now_s
 
-    def decide(self, admitted_s: Mapping[str, float], checked: Container[str], waiting: int, limits: Startups,
-               now_s: float) -> Decision:
+    def decide(
+        self, admitted_s: Mapping[str, float], checked: Container[str], waiting: int, limits: Startups, now_s: float
+    ) -> Decision:
         """`admitted_s` has the connections that count toward `full`. The node is working for those in `checked`."""
         self._observe(admitted_s, checked, now_s)
         if len(admitted_s) < limits.full:
-            active = sum(client in checked or (now_s - since_s < ROUND_S and client not in self._completed)
-                         for client, since_s in self._since_s.items())
+            active = sum(
+                client in checked or (now_s - since_s < ROUND_S and client not in self._completed)
+                for client, since_s in self._since_s.items()
+            )
             return Decision(max(0, min(waiting, limits.start - active, limits.full - len(admitted_s))), [])
         if now_s - self._dropped_s < ROUND_S:
             return Decision(0, [])
@@ -66,7 +69,9 @@ class Handshakes:
         drop = self._older_than(self._newest_completed_s - OVERTAKEN_S)[:most]
         if not drop and now_s - self._progress_s >= self._fresh_s:
             is_rush = waiting * 100 > limits.full or self._newest_completed_s > -math.inf
-            drop = self._older_than(now_s - self._fresh_s * (DISTANT_FACTOR if is_rush else 1))[:min(most, self._batch)]
+            drop = self._older_than(now_s - self._fresh_s * (DISTANT_FACTOR if is_rush else 1))[
+                : min(most, self._batch)
+            ]
             self._batch += len(drop)
         for client in drop:
             del self._since_s[client]
@@ -85,7 +90,8 @@ class Handshakes:
         is_first = not self._since_s  # later, an unknown client has just returned from a slow stage
         self._since_s = {
             client: now_s if client in checked else self._since_s.get(client, min(at_s, now_s) if is_first else now_s)
-            for client, at_s in admitted_s.items()}
+            for client, at_s in admitted_s.items()
+        }
 
     def _older_than(self, time_s: float) -> list[str]:
         """Returns those of the address that has the most first, and then the oldest."""

@@ -120,8 +120,11 @@ class CertificateSource:
             failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority))
             problem = problem or failure
         if problem and problem != self.problem:
-            log.warning("the %s port keeps its current certificate; %s",
-                        "HTTPS" if self._settings.https_port else "FTPS", problem)
+            log.warning(
+                "the %s port keeps its current certificate; %s",
+                "HTTPS" if self._settings.https_port else "FTPS",
+                problem,
+            )
         self.problem = problem
 
     @property
@@ -187,8 +190,12 @@ def _paired(main: Certificate, rsa: Certificate) -> Certificate:
     def combined(*numbers: int) -> int:
         return int.from_bytes(blake3(repr(numbers).encode()).digest(AUDIENCE_BYTES)) or 1
 
-    return replace(main, rsa=rsa, audience=combined(main.audience, rsa.audience),
-                   short_fingerprint=combined(main.short_fingerprint, rsa.short_fingerprint))
+    return replace(
+        main,
+        rsa=rsa,
+        audience=combined(main.audience, rsa.audience),
+        short_fingerprint=combined(main.short_fingerprint, rsa.short_fingerprint),
+    )
 
 
 def _attempt(what: str, action: Callable[[], None]) -> str:
@@ -206,12 +213,20 @@ def _describe(chain_and_key: bytes, source: str) -> Certificate:
         alternatives = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         raise ConfigError("the certificate has no subject alternative name, which browsers require") from None
-    names = tuple(sorted({str(name.value).lower() for name in alternatives
-                          if isinstance(name, x509.DNSName | x509.IPAddress)}))
+    names = tuple(
+        sorted({str(name.value).lower() for name in alternatives if isinstance(name, x509.DNSName | x509.IPAddress)})
+    )
     audience = int.from_bytes(blake3(",".join(names).encode() + b"\0" + _root_of(chain)).digest(AUDIENCE_BYTES))
     fingerprint = int.from_bytes(chain[0].fingerprint(SHA256())[:AUDIENCE_BYTES])
-    return Certificate(chain_and_key, names, audience or 1, chain[0].not_valid_before_utc.timestamp(),
-                       chain[0].not_valid_after_utc.timestamp(), source, fingerprint or 1)
+    return Certificate(
+        chain_and_key,
+        names,
+        audience or 1,
+        chain[0].not_valid_before_utc.timestamp(),
+        chain[0].not_valid_after_utc.timestamp(),
+        source,
+        fingerprint or 1,
+    )
 
 
 def _root_of(chain: Sequence[x509.Certificate]) -> bytes:
@@ -223,8 +238,11 @@ def _root_of(chain: Sequence[x509.Certificate]) -> bytes:
     top = chain[0]
     while top.issuer in intermediates:
         top = intermediates.pop(top.issuer)
-    key_ids = [extension.value.key_identifier for extension in top.extensions
-               if isinstance(extension.value, x509.AuthorityKeyIdentifier) and extension.value.key_identifier]
+    key_ids = [
+        extension.value.key_identifier
+        for extension in top.extensions
+        if isinstance(extension.value, x509.AuthorityKeyIdentifier) and extension.value.key_identifier
+    ]
     if top.subject == top.issuer or not key_ids:
         return top.signature  # Only this very certificate is known to be accepted.
     return top.issuer.public_bytes() + key_ids[0]

@@ -35,10 +35,16 @@ class HttpsListener(TlsListener):
     PROTOCOL = HTTPS
     RATE_FACTOR = HTTPS_RATE_FACTOR
 
-    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
-                 choose: Callable[[Collection[str], bool], str | None],
-                 relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
-                 can_serve: Callable[[], bool], is_last_resort: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        me: str,
+        workers: Workers,
+        rules: ListenerPolicy,
+        choose: Callable[[Collection[str], bool], str | None],
+        relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
+        can_serve: Callable[[], bool],
+        is_last_resort: Callable[[], bool],
+    ) -> None:
         super().__init__(me, workers, rules, choose, relay, can_serve)
         self._is_last_resort = is_last_resort
 
@@ -53,8 +59,9 @@ class HttpsListener(TlsListener):
     def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
         return worker.https_half_open
 
-    async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
-                         by: str) -> None:
+    async def _hand_over(
+        self, worker: Worker, connection: socket.socket, client: str, deadline: float, by: str
+    ) -> None:
         if by:
             try:
                 connection.send(ACCEPTED, socket.MSG_DONTWAIT)
@@ -66,8 +73,12 @@ class HttpsListener(TlsListener):
     def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
         if by:
             send_greeting(arrived, ACCEPTED)
-        yield Greeted(lambda chosen, connection, deadline: chosen.hand_over(
-            connection, client, deadline, HTTPS, gateway=gateway_of(by)), TLS_ALERT)
+        yield Greeted(
+            lambda chosen, connection, deadline: chosen.hand_over(
+                connection, client, deadline, HTTPS, gateway=gateway_of(by)
+            ),
+            TLS_ALERT,
+        )
 
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
         if self._is_last_resort():

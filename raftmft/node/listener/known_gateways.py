@@ -25,5 +25,12 @@ class KnownGateway(NamedTuple):
 
 def known_gateways(machine: Machine, origins: Origins) -> list[KnownGateway]:
     """Returns all gateways of the cluster."""
-    return [KnownGateway(one.name, one.pool, origins.gateway_reports.get(gateway_origin(one.name), Report()),
-                         gateway_origin(one.name) in origins.gateways_heard_s) for one in machine.gateways.all()]
+    return [
+        KnownGateway(
+            one.name,
+            one.pool,
+            origins.gateway_reports.get(gateway_origin(one.name), Report()),
+            gateway_origin(one.name) in origins.gateways_heard_s,
+        )
+        for one in machine.gateways.all()
+    ]

@@ -72,21 +72,40 @@ class ClientPorts:
     def __init__(self, node: Parts, pending: PendingLogins) -> None:
         self._node = node
         policy = ReplicatedPolicy(node.state)
-        self.sftp = ClientListener(node.me, node.workers, policy, node.view.choose, node.relays.relay,
-                                   can_serve=lambda: node.epoch.is_valid)
-        self.https = HttpsListener(node.me, node.workers, policy, self._choose_for_https, self._relay_https,
-                                   lambda: node.epoch.is_valid, self._is_last_resort)
+        self.sftp = ClientListener(
+            node.me, node.workers, policy, node.view.choose, node.relays.relay, can_serve=lambda: node.epoch.is_valid
+        )
+        self.https = HttpsListener(
+            node.me,
+            node.workers,
+            policy,
+            self._choose_for_https,
+            self._relay_https,
+            lambda: node.epoch.is_valid,
+            self._is_last_resort,
+        )
         self.ftp_routing = FtpRouting(node, lambda: self.certificate)
-        self.ftp = {port: FtpListener(node.me, node.workers, policy, self.ftp_routing, node.relays, self.sftp.origins,
-                                      is_implicit=port is node.listeners.ftp_implicit)
-                    for port in (node.listeners.ftp, node.listeners.ftp_implicit) if port is not None}
+        self.ftp = {
+            port: FtpListener(
+                node.me,
+                node.workers,
+                policy,
+                self.ftp_routing,
+                node.relays,
+                self.sftp.origins,
+                is_implicit=port is node.listeners.ftp_implicit,
+            )
+            for port in (node.listeners.ftp, node.listeners.ftp_implicit)
+            if port is not None
+        }
         self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view, self.ftp_routing.refusal)
         self._listeners = [self.sftp, self.https, *self.ftp.values()]
         for listener in self._listeners:
             listener.admission.pending = pending
         if self.ftp:
-            node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine,
-                                                      next(iter(self.ftp)).getsockname()[0])
+            node.worker_settings.ftp_config = partial(
+                ftp_config, node.settings, node.state.machine, next(iter(self.ftp)).getsockname()[0]
+            )
         self.certificates = CertificateSource(node.settings, node.data_dir)
         self.certificate: Certificate | None = None
         self._names_changed = trio.Event()
@@ -135,8 +154,11 @@ class ClientPorts:
     def urls(self) -> dict[str, str]:
         """Returns the URL of each member that has last reported an open HTTPS port, by member id."""
         loads = self._node.view.loads()
-        return {member.id: https_url(member.host, port) for member in self._node.view.members()
-                if (port := loads.get(member.id, {}).get("https_port"))}
+        return {
+            member.id: https_url(member.host, port)
+            for member in self._node.view.members()
+            if (port := loads.get(member.id, {}).get("https_port"))
+        }
 
     async def is_served(self, protocol: str) -> bool:
         """Returns whether any member has a port for this protocol. For FTPS, it asks the members."""
@@ -234,13 +256,15 @@ class ClientPorts:
     async def arrived_from_gateway(self, connection: socket.socket, preface: Preface) -> None:
         """Like `arrived`. A gateway has no certificate that this node's would have to match."""
         if preface.protocol == HTTPS:
-            await self.https.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000,
-                                     preface.source)
+            await self.https.arrived(
+                connection, (preface.address, preface.port), preface.limit_ms / 1000, preface.source
+            )
         else:
             await self.arrived(connection, replace(preface, audience=self.ftp_routing.audience))
 
-    async def _relay_https(self, connection: socket.socket, address: str, target: str,
-                           left_s: Callable[[], float]) -> None:
+    async def _relay_https(
+        self, connection: socket.socket, address: str, target: str, left_s: Callable[[], float]
+    ) -> None:
         await self._node.relays.relay(connection, address, target, left_s, HTTPS, self.audience)
 
     def _choose_for_https(self, excluded: Collection[str], may_relay: bool) -> str | None:
@@ -297,8 +321,13 @@ class ClientPorts:
         public = urlsplit(self.public_url).hostname
         for_ftp = [with_port(address, 0)[0] for address in node.state.machine.options.get(FTP_ADDRESS_KEY)]
         members = node.view.members()
-        return [node.settings.advertise, *(member.host for member in members), *filter(None, [public]), *for_ftp,
-                *node.settings.certificate_hosts(member.name for member in members)]
+        return [
+            node.settings.advertise,
+            *(member.host for member in members),
+            *filter(None, [public]),
+            *for_ftp,
+            *node.settings.certificate_hosts(member.name for member in members),
+        ]
 
     def _issuer(self) -> Issued | None:
         try:

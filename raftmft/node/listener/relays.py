@@ -34,8 +34,12 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 class Relays:
     """The relays of this node. `addresses` returns the peer address of each member."""
 
-    def __init__(self, workers: Callable[[], Workers], guard: PrefaceGuard,
-                 addresses: Callable[[], Mapping[str, tuple[str, int]]]) -> None:
+    def __init__(
+        self,
+        workers: Callable[[], Workers],
+        guard: PrefaceGuard,
+        addresses: Callable[[], Mapping[str, tuple[str, int]]],
+    ) -> None:
         self._workers, self._guard, self._addresses = workers, guard, addresses
         self._count = 0
         self._signers: dict[int, Callable[[], bytes]] = {}
@@ -49,9 +53,17 @@ class Relays:
             found.setdefault(member, []).append(address)
         return found
 
-    async def relay(self, client: socket.socket, address: str, member: str, left_s: Callable[[], float],
-                    protocol: str = SFTP, audience: int = 0, ftp: FtpPreface | None = None,
-                    server_host: str = "") -> None:
+    async def relay(
+        self,
+        client: socket.socket,
+        address: str,
+        member: str,
+        left_s: Callable[[], float],
+        protocol: str = SFTP,
+        audience: int = 0,
+        ftp: FtpPreface | None = None,
+        server_host: str = "",
+    ) -> None:
         """Relays a connection and returns when it has ended. Cancellation resets it. The caller closes `client`.
 
         Raises OSError if the member does not accept it. `client` is then still open and unread. `left_s` is called
@@ -73,8 +85,12 @@ class Relays:
             if ftp is not None:
                 self._signers[number] = partial(sign, 0, ftp=replace(ftp, worker=their_worker))
             try:
-                await self._run(worker, NewRelay(number, protocol, address, server_host, bool(ftp and ftp.is_proxied)),
-                                client, target)
+                await self._run(
+                    worker,
+                    NewRelay(number, protocol, address, server_host, bool(ftp and ftp.is_proxied)),
+                    client,
+                    target,
+                )
             finally:
                 del worker.relays[number], self._clients[number]
                 self._signers.pop(number, None)
@@ -86,8 +102,12 @@ class Relays:
                     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 await worker.pass_file(message, client.fileno(), target.fileno())
         except OSError as error:
-            self._failures.say("worker %d did not accept a relayed connection: %s", worker.number, error,
-                               extra=fields(worker=worker.number, address=message.address))
+            self._failures.say(
+                "worker %d did not accept a relayed connection: %s",
+                worker.number,
+                error,
+                extra=fields(worker=worker.number, address=message.address),
+            )
             return
         try:
             await worker.relays[message.relay].wait()

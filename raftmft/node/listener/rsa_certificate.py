@@ -37,8 +37,15 @@ RETRY_S = 1.0
 class RsaCertificates:
     """Answers the workers' requests."""
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Sealer, has_quorum: Callable[[], bool],
-                 source: Callable[[], CertificateSource]) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        vault: Sealer,
+        has_quorum: Callable[[], bool],
+        source: Callable[[], CertificateSource],
+    ) -> None:
         self._me, self._state, self._epoch, self._vault = me, state, epoch, vault
         self._has_quorum, self._source = has_quorum, source
         self._turn, self._served_previous = trio.Lock(), trio.Event()
@@ -90,8 +97,11 @@ class RsaCertificates:
         previous = await self._existing(replace(template, begin=template.begin - PERIOD))
         if self._warned_of != template.label:
             self._warned_of = template.label
-            log.warning("clients that need RSA %s until a new key can be stored: %s",
-                        "get the previous certificate" if previous else "cannot connect", reason)
+            log.warning(
+                "clients that need RSA %s until a new key can be stored: %s",
+                "get the previous certificate" if previous else "cannot connect",
+                reason,
+            )
         if previous is None:
             raise RaftmftError(reason)
         self._served_previous.set()

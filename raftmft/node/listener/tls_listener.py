@@ -27,20 +27,36 @@ ESTABLISHED_S = CONNECT_TIMEOUT_S + FIRST_WORD_S
 class TlsListener(ClientListener):
     """`choose(excluded, may_relay)` is like that of ClientListener, but returns no other member unless `may_relay`."""
 
-    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
-                 choose: Callable[[Collection[str], bool], str | None],
-                 relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
-                 can_serve: Callable[[], bool]) -> None:
-        super().__init__(me, workers, rules, lambda excluded: choose(excluded, self._may_relay()),
-                         self._watched_relay, can_serve=can_serve)
+    def __init__(
+        self,
+        me: str,
+        workers: Workers,
+        rules: ListenerPolicy,
+        choose: Callable[[Collection[str], bool], str | None],
+        relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
+        can_serve: Callable[[], bool],
+    ) -> None:
+        super().__init__(
+            me,
+            workers,
+            rules,
+            lambda excluded: choose(excluded, self._may_relay()),
+            self._watched_relay,
+            can_serve=can_serve,
+        )
         self._plain_relay = relay
         self._targets: dict[trio.CancelScope, tuple[str, float]] = {}
         self._has_relays = trio.Event()
         self.begun_relays = self.unserved = 0
         """Counters for metrics: attempts to relay, and connections for which there was no member."""
 
-    async def watch_targets(self, is_dead: Callable[[str], bool], *, check_targets_s: float = CHECK_TARGETS_S,
-                            established_s: float = ESTABLISHED_S) -> None:
+    async def watch_targets(
+        self,
+        is_dead: Callable[[str], bool],
+        *,
+        check_targets_s: float = CHECK_TARGETS_S,
+        established_s: float = ESTABLISHED_S,
+    ) -> None:
         """Resets the connections that are relayed to a dead member, until canceled. It is idle without relays."""
         while True:
             await self._has_relays.wait()
@@ -54,8 +70,9 @@ class TlsListener(ClientListener):
             if not self._targets:
                 self._has_relays = trio.Event()
 
-    async def _watched_relay(self, connection: socket.socket, client: str, target: str,
-                             left_s: Callable[[], float]) -> None:
+    async def _watched_relay(
+        self, connection: socket.socket, client: str, target: str, left_s: Callable[[], float]
+    ) -> None:
         with trio.CancelScope() as scope:
             self._targets[scope] = target, trio.current_time()
             self._has_relays.set()

@@ -38,7 +38,11 @@ class Address:
         """Returns whether the member list has a different address or port for this member."""
         row, here = self._roster.mine(), self._settings
         return row is not None and (row.host, row.peer_port, row.gossip_port, row.sftp_port) != (
-            here.advertise, here.peer_port, here.gossip_port, here.sftp_port)
+            here.advertise,
+            here.peer_port,
+            here.gossip_port,
+            here.sftp_port,
+        )
 
     def is_other_host(self) -> bool:
         """Returns whether the member list has both another name and another address for this member."""
@@ -52,12 +56,17 @@ class Address:
             row = self._roster.mine()
             if row is not None and self.is_stale():
                 address = address_text(here.advertise, here.peer_port)
-                log.info("this member moved from %s to %s", address_text(row.host, row.peer_port), address,
-                         extra=fields(member=row.id, address=address))
+                log.info(
+                    "this member moved from %s to %s",
+                    address_text(row.host, row.peer_port),
+                    address,
+                    extra=fields(member=row.id, address=address),
+                )
                 try:
                     # The command is idempotent, so it is safe to repeat after an unknown outcome.
-                    await self._epoch.value(MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port,
-                                                      here.sftp_port))
+                    await self._epoch.value(
+                        MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port, here.sftp_port)
+                    )
                 except RaftmftError as error:
                     note_error(error)
                     log.warning("cannot register the new address with the cluster yet: %s", error)

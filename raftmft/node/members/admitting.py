@@ -35,8 +35,16 @@ class Admitting:
     considers a member dead.
     """
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, files: CertificateFiles, cluster_key: Callable[[], bytes],
-                 clock_ms: Callable[[], int], is_dead: Callable[[str], bool], authority: Authority) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        files: CertificateFiles,
+        cluster_key: Callable[[], bytes],
+        clock_ms: Callable[[], int],
+        is_dead: Callable[[str], bool],
+        authority: Authority,
+    ) -> None:
         self._is_dead, self._authority = is_dead, authority
         self._state, self._epoch, self._files = state, epoch, files
         self._cluster_key, self._clock_ms = cluster_key, clock_ms
@@ -55,12 +63,27 @@ class Admitting:
             await echo.check(request.host, request.peer_port, request.echo)
         member = _id_of(request.public_key)
         certificate = sign_member(self._authority.for_members(), member, request.public_key)
-        spec = MemberSpec(member, request.name, request.host, request.peer_port, request.gossip_port,
-                          request.sftp_port, fingerprint_of_pem(certificate))
+        spec = MemberSpec(
+            member,
+            request.name,
+            request.host,
+            request.peer_port,
+            request.gossip_port,
+            request.sftp_port,
+            fingerprint_of_pem(certificate),
+        )
         replaces = await self._dead_one(request.name, member) if request.replace else ""
-        admitted = await self._epoch.value(MemberAdmit(
-            hash_of(request.secret), hashlib.sha256(request.public_key).hexdigest(), spec,
-            int(expires_at(certificate).timestamp() * 1000), request.version, request.supports, replaces))
+        admitted = await self._epoch.value(
+            MemberAdmit(
+                hash_of(request.secret),
+                hashlib.sha256(request.public_key).hexdigest(),
+                spec,
+                int(expires_at(certificate).timestamp() * 1000),
+                request.version,
+                request.supports,
+                replaces,
+            )
+        )
         return self._all(admitted["member"], admitted["mode"], certificate)
 
     async def _dead_one(self, name: str, member: str) -> str:
@@ -76,8 +99,10 @@ class Admitting:
             if self._is_dead(row.id):
                 return row.id
             if trio.current_time() >= deadline:
-                raise RaftmftError(f"the member {name} is alive, or was a moment ago; --replace only replaces a dead "
-                                   "member: stop its node and try again, or use a different --name")
+                raise RaftmftError(
+                    f"the member {name} is alive, or was a moment ago; --replace only replaces a dead "
+                    "member: stop its node and try again, or use a different --name"
+                )
             await trio.sleep(LOOK_EVERY_S)
 
     async def renew(self, table: dict[str, Any]) -> Admitted:
@@ -96,14 +121,18 @@ class Admitting:
         listed = machine.certificates.listed().get(fingerprint_of_pem(request.certificate))
         member = machine.members.get(request.member)
         if listed != request.member or member is None:
-            raise RaftmftError("the certificate was revoked or retired, or its member was removed: remove the member "
-                               "and join this host again")
+            raise RaftmftError(
+                "the certificate was revoked or retired, or its member was removed: remove the member "
+                "and join this host again"
+            )
         certificate = sign_member(self._authority.for_members(), member.id, request.public_key)
-        await self._epoch.value(CertAdd(member.id, fingerprint_of_pem(certificate),
-                                        int(expires_at(certificate).timestamp() * 1000)))
+        await self._epoch.value(
+            CertAdd(member.id, fingerprint_of_pem(certificate), int(expires_at(certificate).timestamp() * 1000))
+        )
         # The request does not name its addressee, so a removed host may have forwarded it.
-        return replace(self._all(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"",
-                       sealed_ca_key=b"")
+        return replace(
+            self._all(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"", sealed_ca_key=b""
+        )
 
     async def take_back(self, table: dict[str, Any], ensure_stopped: Callable[[str], Awaitable[None]]) -> Admitted:
         """Like `join`, but for a damaged member that rejoins with a new identity.
@@ -128,23 +157,51 @@ class Admitting:
         if not is_signed_by(certificate, authority, said, request.proof):
             raise RaftmftError("the rejoin request is not signed by the new key")
         await ensure_stopped(request.member)
-        spec = MemberSpec(member, "", request.host, request.peer_port, request.gossip_port, request.sftp_port,
-                          fingerprint_of_pem(certificate))
-        admitted = await self._epoch.value(MemberReturn(
-            request.member, shown, spec, int(expires_at(certificate).timestamp() * 1000), request.version,
-            request.supports))
+        spec = MemberSpec(
+            member,
+            "",
+            request.host,
+            request.peer_port,
+            request.gossip_port,
+            request.sftp_port,
+            fingerprint_of_pem(certificate),
+        )
+        admitted = await self._epoch.value(
+            MemberReturn(
+                request.member,
+                shown,
+                spec,
+                int(expires_at(certificate).timestamp() * 1000),
+                request.version,
+                request.supports,
+            )
+        )
         return self._all(admitted["member"], admitted["mode"], certificate)
 
     def _all(self, member: str, mode: str, certificate: bytes) -> Admitted:
         settings = self._state.machine.settings
         shown = self._shown()
-        members = [{name: value for name, value in asdict(row).items() if name in _SPEC}
-                   | {"fingerprint": shown.get(row.id, row.fingerprint)} for row in self._state.machine.members.list()]
+        members = [
+            {name: value for name, value in asdict(row).items() if name in _SPEC}
+            | {"fingerprint": shown.get(row.id, row.fingerprint)}
+            for row in self._state.machine.members.list()
+        ]
         # Read the key and the sealed secrets together, because the key may have been rotated since the signing.
         return Admitted(
-            member, mode, settings.cluster, settings.cluster_id, settings.replicas, certificate,
-            settings.key, self._cluster_key(), settings.host_public_key, settings.sealed_host_key,
-            settings.sealed_ca_key, members, settings.is_paused)
+            member,
+            mode,
+            settings.cluster,
+            settings.cluster_id,
+            settings.replicas,
+            certificate,
+            settings.key,
+            self._cluster_key(),
+            settings.host_public_key,
+            settings.sealed_host_key,
+            settings.sealed_ca_key,
+            members,
+            settings.is_paused,
+        )
 
     def _shown(self) -> dict[str, str]:
         """Returns, by member id, the fingerprint by which a new member will recognize each member.

@@ -23,8 +23,9 @@ BROKEN_SAMPLES, MAX_BROKEN_SAMPLES = 12, 20
 class Assurance:
     """Has no task of its own: `sample` must be called before each load report."""
 
-    def __init__(self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer,
-                 space: DiskSpace) -> None:
+    def __init__(
+        self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer, space: DiskSpace
+    ) -> None:
         self._me, self._view, self._driver, self._gossip, self._space = me, view, driver, gossip, space
         self._commits = CommitWatch(self._can_acknowledge)
         self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
@@ -42,13 +43,20 @@ class Assurance:
         """Updates `share`, the number of copies that uploads await, and whether the cluster can commit."""
         now, status, replicas = trio.current_time(), self._driver.status(), self._view.replicas()
         self._commits.observe(status, now)
-        is_broken = any(member.id != self._me and self._view.is_link_broken(member.id) and self.is_working(member.id)
-                        for member in self._view.members())
+        is_broken = any(
+            member.id != self._me and self._view.is_link_broken(member.id) and self.is_working(member.id)
+            for member in self._view.members()
+        )
         self._broken_samples = min(MAX_BROKEN_SAMPLES, max(0, self._broken_samples + (1 if is_broken else -1)))
         tolerated_voters = (len(status.configuration.voters) - 1) // 2
         self._goal = min(replicas, tolerated_voters + 1)
-        self.share = self._tracker.update(now, self._view.storing(), replicas, has_space=self._space.takes(self._me),
-                                          is_short=self.extra_copies.is_short)
+        self.share = self._tracker.update(
+            now,
+            self._view.storing(),
+            replicas,
+            has_space=self._space.takes(self._me),
+            is_short=self.extra_copies.is_short,
+        )
 
     def is_working(self, member: str) -> bool:
         """Returns whether the cluster can rely on the member."""
@@ -63,7 +71,8 @@ class Assurance:
         if view.is_blocked():
             return "no quorum: the cluster cannot commit"
         if view.is_avoided(self._me) and any(
-                member.joined and member.mode in SERVING and self.is_working(member.id) for member in view.members()):
+            member.joined and member.mode in SERVING and self.is_working(member.id) for member in view.members()
+        ):
             health = view.health(self._me)
             return f"this member is {health.condition}: {health.reason}"
         return None

@@ -40,8 +40,9 @@ PAUSE_S = 10.0
 class BrokenLinks:
     """Runs on every member, but acts only on the leader. The constructor registers the request handler."""
 
-    def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, view: ClusterView,
-                 is_stopping: Callable[[], bool]) -> None:
+    def __init__(
+        self, me: str, links: PeerLinks, driver: RaftDriver, view: ClusterView, is_stopping: Callable[[], bool]
+    ) -> None:
         self._me, self._links, self._driver, self._view, self._is_stopping = me, links, driver, view, is_stopping
         links.handle(REACHED, self._asked)
 
@@ -53,11 +54,17 @@ class BrokenLinks:
             now, status = trio.current_time(), self._driver.status()
             members = status.contacts if status.role == "leader" else ()
             lost_at = {member: lost_at.get(member, now) for member in members if self._view.is_link_broken(member)}
-            lost = {member for member, at in lost_at.items()
-                    if now - at >= PATIENCE_S or self._view.has_sessions(member)}
+            lost = {
+                member for member, at in lost_at.items() if now - at >= PATIENCE_S or self._view.has_sessions(member)
+            }
             if lost and (successor := await self._successor(lost)):
-                log.warning("there is no working link to %s; transferring leadership to %s, which reaches more members "
-                            "(see raftmft doctor)", ", ".join(sorted(lost)), successor, extra=fields(member=successor))
+                log.warning(
+                    "there is no working link to %s; transferring leadership to %s, which reaches more members "
+                    "(see raftmft doctor)",
+                    ", ".join(sorted(lost)),
+                    successor,
+                    extra=fields(member=successor),
+                )
                 with trio.move_on_after(HAND_OVER_LIMIT_S):
                     await self._driver.hand_over(successor)
                 await trio.sleep(PAUSE_S)
@@ -69,8 +76,9 @@ class BrokenLinks:
 
         async def ask(voter: str) -> None:
             with suppress(RaftmftError, TypeError):
-                reached[voter] = set(await self._links.request(voter, REACHED, {"probe": sorted(lost)},
-                                                               timeout_s=ASK_LIMIT_S))
+                reached[voter] = set(
+                    await self._links.request(voter, REACHED, {"probe": sorted(lost)}, timeout_s=ASK_LIMIT_S)
+                )
 
         async with trio.open_nursery() as nursery:
             for voter in filter(self._links.hears, self._driver.status().configuration.voters):

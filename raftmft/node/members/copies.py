@@ -32,13 +32,16 @@ class Copies(NamedTuple):
     def text(self) -> str:
         """A human-readable description of both numbers."""
         return f"each file has {counted(self.kept, 'copy', 'copies')}" + (
-            f" instead of the configured {self.configured}" if self.are_too_few else "")
+            f" instead of the configured {self.configured}" if self.are_too_few else ""
+        )
 
     @property
     def advice(self) -> str:
         """The next step for the administrator if there are too few copies."""
-        return ("add a member, let a witness or leaving member store files again, or accept it with raftmft config set "
-                f"replicas {self.kept}")
+        return (
+            "add a member, let a witness or leaving member store files again, or accept it with raftmft config set "
+            f"replicas {self.kept}"
+        )
 
 
 def count_copies(members: Sequence[MemberRow], replicas: int, is_set: bool) -> Copies:

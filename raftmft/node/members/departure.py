@@ -27,8 +27,9 @@ MAX_ADDRESSES = 500
 class Departure:
     """Ends idle connections. `relayed()` returns the addresses of the clients that this node relays, by member."""
 
-    def __init__(self, me: str, links: PeerLinks, workers: Workers,
-                 relayed: Callable[[], Mapping[str, list[str]]]) -> None:
+    def __init__(
+        self, me: str, links: PeerLinks, workers: Workers, relayed: Callable[[], Mapping[str, list[str]]]
+    ) -> None:
         self._workers, self._relayed = workers, relayed
         self._request = MemberRequest(me, links, OPERATION, self._answer)
 
@@ -40,7 +41,7 @@ class Departure:
         async with trio.open_nursery() as nursery:
             for member, addresses in self._relayed().items():
                 for start in range(0, len(addresses), MAX_ADDRESSES):
-                    args = {"addresses": addresses[start:start + MAX_ADDRESSES]}
+                    args = {"addresses": addresses[start : start + MAX_ADDRESSES]}
                     nursery.start_soon(partial(self._request.ask, member, args, ASK_LIMIT_S))
         return await self._ask_workers(EndIdle(True, [])) + sum(map(len, self._relayed().values()))
 

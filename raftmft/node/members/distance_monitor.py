@@ -36,8 +36,15 @@ class DistanceMonitor:
     The constructor registers the request handler.
     """
 
-    def __init__(self, replica: Replica, driver: RaftDriver, links: PeerLinks, gossip: Gossip, view: ClusterView,
-                 on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        driver: RaftDriver,
+        links: PeerLinks,
+        gossip: Gossip,
+        view: ClusterView,
+        on_change: Callable[[], None],
+    ) -> None:
         self._me, self._replica, self._driver, self._links = replica.member, replica, driver, links
         self._gossip, self._view, self._on_change = gossip, view, on_change
         self._placement = LeaderPlacement()
@@ -50,8 +57,11 @@ class DistanceMonitor:
         while True:
             await beat(LOOK_EVERY_S)
             members = [row.id for row in view.members()]
-            loads = {member: load for member in members
-                     if gossip.state_of(member) != "dead" and (load := gossip.load_of(member))}
+            loads = {
+                member: load
+                for member in members
+                if gossip.state_of(member) != "dead" and (load := gossip.load_of(member))
+            }
             round_trips_s = {**gossip.round_trips.known_s, self._me: 0.0}
             self.position = locate(round_trips_s, members, self._replica.engine.configuration.voters, view.slow_lines())
             positions = {member: load.position for member, load in loads.items()} | {self._me: self.position}
@@ -79,8 +89,11 @@ class DistanceMonitor:
         for member in distances.distant ^ before.distant:
             self._gossip.round_trips.doubt(member)
             if member in distances.distant:
-                log.info("member %s is distant, so other members are preferred; see raftmft status", self._name(member),
-                         extra=fields(member=member))
+                log.info(
+                    "member %s is distant, so other members are preferred; see raftmft status",
+                    self._name(member),
+                    extra=fields(member=member),
+                )
             elif member in distances.to_majority_s:
                 log.info("member %s is no longer distant", self._name(member), extra=fields(member=member))
         if distances.distant != before.distant:
@@ -90,8 +103,11 @@ class DistanceMonitor:
         view, engine = self._view, self._replica.engine
         working = [voter for voter in engine.configuration.voters if view.health(voter).is_working]
         if successor := self._placement.successor(engine.term(), view.distances, loads, working, trio.current_time()):
-            log.info("this member is distant; transferring leadership to %s, which is near a majority",
-                     self._name(successor), extra=fields(member=successor))
+            log.info(
+                "this member is distant; transferring leadership to %s, which is near a majority",
+                self._name(successor),
+                extra=fields(member=successor),
+            )
             with trio.move_on_after(HAND_OVER_LIMIT_S):
                 await self._driver.hand_over(successor)
 

@@ -59,8 +59,10 @@ class Diverged(RaftmftError):
     """This member's state differs from that of a majority. `what` says how, without the next step."""
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"{what}: this member stops to avoid serving wrong data. Start it again to rebuild its state; "
-                         "if it stops again, join it again with raftmft join --replace")
+        super().__init__(
+            f"{what}: this member stops to avoid serving wrong data. Start it again to rebuild its state; "
+            "if it stops again, join it again with raftmft join --replace"
+        )
         self.what = what
 
 
@@ -165,11 +167,14 @@ class Divergence:
         where = f"at entry {difference.point} {what} here differ from those of {', '.join(difference.differing)}"
         if difference.is_odd:
             raise Diverged(f"{where}, which are a majority")
-        log.critical("%s; %s agree with this member. A member that differs from a majority stops serving; otherwise "
-                     "it is unknown which state is correct, and all are kept. If raftmft status keeps reporting this, "
-                     "see docs/recovery/recover-cluster.md",
-                     where, ", ".join(difference.agreeing),
-                     extra=fields(index=difference.point))
+        log.critical(
+            "%s; %s agree with this member. A member that differs from a majority stops serving; otherwise "
+            "it is unknown which state is correct, and all are kept. If raftmft status keeps reporting this, "
+            "see docs/recovery/recover-cluster.md",
+            where,
+            ", ".join(difference.agreeing),
+            extra=fields(index=difference.point),
+        )
 
     @staticmethod
     def _no_digest(point: int, error: Exception) -> None:

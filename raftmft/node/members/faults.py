@@ -23,7 +23,13 @@ from raftmft.node.members.status import describe
 log = logging.getLogger(__name__)
 
 KILL, RESTART, PAUSE, DISK_FULL, PARTITION, SLOW_DISK = KINDS = (
-    "kill", "restart", "pause", "disk-full", "partition", "slow-disk")
+    "kill",
+    "restart",
+    "pause",
+    "disk-full",
+    "partition",
+    "slow-disk",
+)
 MAX_SECONDS = 60
 BEGIN, STANDING = "drill.begin", "drill.standing"
 ANSWER_LIMIT_S = 2.0
@@ -36,8 +42,9 @@ def why_not(facts: Facts, member: str) -> str:
     for one in facts.members:
         if not facts.is_working(one) or not one.joined:
             return f"{one.name} is {facts.condition_of(one) if one.joined else 'joining'}"
-    return why_needed(facts, member) or ("" if describe(facts)["can_lose"]["disks"] else "it cannot tolerate the loss "
-                                                                                         "of a disk")
+    return why_needed(facts, member) or (
+        "" if describe(facts)["can_lose"]["disks"] else "it cannot tolerate the loss of a disk"
+    )
 
 
 class Faults:
@@ -47,8 +54,14 @@ class Faults:
     or None if it is.
     """
 
-    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], injectors: Mapping[str, Harm],
-                 not_ready: Callable[[], str | None]) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        facts: Callable[[], Facts],
+        injectors: Mapping[str, Harm],
+        not_ready: Callable[[], str | None],
+    ) -> None:
         self._me, self._links, self._facts, self._injectors, self._not_ready = me, links, facts, injectors, not_ready
         self._present = ""
         self._order, self._orders = trio.open_memory_channel[float](1)
@@ -69,16 +82,26 @@ class Faults:
         if kind == SLOW_DISK and kind not in (await self.standing(member))["kinds"]:
             return "its version does not have this fault, so upgrade it to 0.5.0 or later"
         order = {"kind": kind, "seconds": seconds}
-        return str(await (self._begin(member, order) if member == self._me else
-                          self._links.request(member, BEGIN, order, timeout_s=3 * ANSWER_LIMIT_S)))
+        return str(
+            await (
+                self._begin(member, order)
+                if member == self._me
+                else self._links.request(member, BEGIN, order, timeout_s=3 * ANSWER_LIMIT_S)
+            )
+        )
 
     async def standing(self, member: str) -> dict[str, Any]:
         """Returns a member's current fault, why it is not ready, and the kinds of fault that it supports.
 
         Raises RaftmftError if the member does not answer.
         """
-        return dict(await (self._standing(member, {}) if member == self._me else
-                           self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)))
+        return dict(
+            await (
+                self._standing(member, {})
+                if member == self._me
+                else self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)
+            )
+        )
 
     async def _standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
         return {"fault": self._present, "not_ready": self._not_ready() or "", "kinds": list(self._injectors)}

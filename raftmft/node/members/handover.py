@@ -49,10 +49,18 @@ class Handover:
     a member a vote. `keep` informs a leader that it was chosen. The constructor registers the request handlers.
     """
 
-    def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
-                 states: Callable[[], Mapping[str, str]], is_restoring: Callable[[], bool] = lambda: False,
-                 nominate: Callable[[str], None] = lambda _: None,
-                 keep: Callable[[str], Awaitable[None]] | None = None) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        driver: RaftDriver,
+        roster: Roster,
+        repairer: Repairer,
+        states: Callable[[], Mapping[str, str]],
+        is_restoring: Callable[[], bool] = lambda: False,
+        nominate: Callable[[str], None] = lambda _: None,
+        keep: Callable[[str], Awaitable[None]] | None = None,
+    ) -> None:
         self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
         self.states, self._is_restoring, self._nominate, self._keep = states, is_restoring, nominate, keep
         links.handle(HAND_OVER, self._asked_to_hand_over)
@@ -80,8 +88,10 @@ class Handover:
                 await trio.sleep(LOOK_EVERY_S)
         if self._driver.status().leader is None:
             raise NoQuorum("no quorum: there is no leader, so leadership cannot be transferred")
-        raise RaftmftError("the leadership transfer timed out: check with raftmft status that the other member is "
-                           "alive and has caught up")
+        raise RaftmftError(
+            "the leadership transfer timed out: check with raftmft status that the other member is "
+            "alive and has caught up"
+        )
 
     async def appoint(self, member: str) -> None:
         """Like `lead`, for an administrator's choice, which prevails over the member's distance."""
@@ -105,8 +115,9 @@ class Handover:
                 elif standing["placement"] < placement or standing["through"] < index or standing["missing"]:
                     # Version 0.1.0 reports only the three fields above.
                     is_stuck = bool(standing.get("nowhere"))
-                    lacking.append(Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"),
-                                           standing.get("bytes")))
+                    lacking.append(
+                        Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"), standing.get("bytes"))
+                    )
             except (PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
                 lacking.append(Lacking(name, DEAD if self.states().get(member) == "dead" else SILENT))
 
@@ -159,7 +170,12 @@ class Handover:
         repairer = self._repairer
         repairer.kick()
         is_stuck = 0 < repairer.lacking <= repairer.given_up
-        return {"placement": repairer.repaired_placement, "through": repairer.repaired_through,
-                "missing": repairer.missing, "nowhere": is_stuck, "chunks": repairer.lacking,
-                "restoring": self._is_restoring(),
-                "bytes": repairer.lacking_bytes}
+        return {
+            "placement": repairer.repaired_placement,
+            "through": repairer.repaired_through,
+            "missing": repairer.missing,
+            "nowhere": is_stuck,
+            "chunks": repairer.lacking,
+            "restoring": self._is_restoring(),
+            "bytes": repairer.lacking_bytes,
+        }

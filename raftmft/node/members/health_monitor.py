@@ -29,8 +29,15 @@ log = logging.getLogger(__name__)
 class HealthMonitor:
     """Keeps `work` and the view's `assessment` current. `on_change` is called when other members are avoided."""
 
-    def __init__(self, data_dir: DataDir, replica: Replica, chunks: LocalChunks, gossip: Gossip, view: ClusterView,
-                 on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        data_dir: DataDir,
+        replica: Replica,
+        chunks: LocalChunks,
+        gossip: Gossip,
+        view: ClusterView,
+        on_change: Callable[[], None],
+    ) -> None:
         self._data_dir, self._replica, self._chunks = data_dir, replica, chunks
         self._gossip, self._view, self._on_change = gossip, view, on_change
         self.work = Work()
@@ -41,25 +48,34 @@ class HealthMonitor:
         stall_s = engine.timing.stall_s
         judge, pauses, gaps = HealthJudge(stall_s), PauseMeter(), GapMeter()
         log_meter, content_meter = SyncMeter(stall_s), SyncMeter(stall_s)
-        with (closing(DiskProbe(self._data_dir.journal.parent)) as log_probe,
-              closing(DiskProbe(self._data_dir.chunks)) as content_probe):
+        with (
+            closing(DiskProbe(self._data_dir.journal.parent)) as log_probe,
+            closing(DiskProbe(self._data_dir.chunks)) as content_probe,
+        ):
             while True:
                 due_s = next_beat(SAMPLE_S)
                 await beat(SAMPLE_S)
                 now_s, late_s = time.monotonic(), trio.current_time() - due_s
                 self.work = Work(
-                    log_meter.sample(max(replica.last_sync, log_probe.last_sync),
-                                     max(replica.persisting_s, log_probe.pending_s)),
+                    log_meter.sample(
+                        max(replica.last_sync, log_probe.last_sync), max(replica.persisting_s, log_probe.pending_s)
+                    ),
                     content_meter.sample(content_probe.last_sync, content_probe.pending_s, self._chunks.syncing_s),
-                    engine.has_quorum(), pauses.sample(late_s),
-                    gaps.sample(engine.term(), engine.heard_leader_at, max(late_s, self._view.assessment.pause_s),
-                                now_s))
+                    engine.has_quorum(),
+                    pauses.sample(late_s),
+                    gaps.sample(
+                        engine.term(), engine.heard_leader_at, max(late_s, self._view.assessment.pause_s), now_s
+                    ),
+                )
                 if log_meter.is_probe_due(now_s) or log_probe.pending_s:
                     log_probe.begin()
                 if content_meter.is_probe_due(now_s):
                     content_probe.begin()
-                self._adopt(judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s,
-                                         engine.leader()))
+                self._adopt(
+                    judge.assess(
+                        self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s, engine.leader()
+                    )
+                )
                 note_run()
 
     def _adopt(self, assessment: Assessment) -> None:
@@ -76,5 +92,10 @@ class HealthMonitor:
         if health.is_working:
             log.info("member %s is working again", name, extra=fields(member=member))
         else:
-            log.warning("member %s is %s: %s; see raftmft status", name, health.condition, health.reason,
-                        extra=fields(member=member))
+            log.warning(
+                "member %s is %s: %s; see raftmft status",
+                name,
+                health.condition,
+                health.reason,
+                extra=fields(member=member),
+            )

@@ -58,12 +58,16 @@ MAX_NONCES = 256
 MIN_REGRESSIONS = 10
 
 _GUIDE = "docs/recovery/virtual-machines.md"
-_NEXT_STEP = ("rejoins automatically once the other members have a quorum; if they cannot form one, run raftmft "
-              f"recover on a member that was not reverted ({_GUIDE})")
+_NEXT_STEP = (
+    "rejoins automatically once the other members have a quorum; if they cannot form one, run raftmft "
+    f"recover on a member that was not reverted ({_GUIDE})"
+)
 _SELF_REVERTED = f"this member has gone back in time and does not vote. It {_NEXT_STEP}"
 _REVERTED = "member {} has gone back in time and does not vote. It " + _NEXT_STEP
-_FORKED = ("the histories of member {} and this member have forked, as after hosts were reverted to snapshots. Both "
-           f"keep their data; save the files of one side, and run raftmft recover on the other ({_GUIDE})")
+_FORKED = (
+    "the histories of member {} and this member have forked, as after hosts were reverted to snapshots. Both "
+    f"keep their data; save the files of one side, and run raftmft recover on the other ({_GUIDE})"
+)
 _REGRESSED = "member {} has lost log entries that it had acknowledged; stop it and run raftmft join --replace there"
 
 
@@ -74,8 +78,17 @@ class HistoryGuard:
     neither the name nor the address of its member.
     """
 
-    def __init__(self, file: HistoryFile, record: Record, replica: Replica, state: ReplicatedState, links: PeerLinks,
-                 roster: Roster, restart: Callable[[], None], is_other_host: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        file: HistoryFile,
+        record: Record,
+        replica: Replica,
+        state: ReplicatedState,
+        links: PeerLinks,
+        roster: Roster,
+        restart: Callable[[], None],
+        is_other_host: Callable[[], bool],
+    ) -> None:
         self._file, self._record, self._engine = file, record, replica.engine
         self._links, self._roster, self._restart, self._is_other_host = links, roster, restart, is_other_host
         self._history = History(replica, record, lambda: state.machine.settings.get(TIMELINE, b""))
@@ -95,8 +108,9 @@ class HistoryGuard:
     def problems(self) -> list[str]:
         """Returns a line for `status` about each reverted or forked member."""
         own = [] if self._record.standing is Standing.INTACT else [_SELF_REVERTED]
-        return own + [self._problems[row.id].format(row.name) for row in self._roster.rows()
-                      if row.id in self._problems]
+        return own + [
+            self._problems[row.id].format(row.name) for row in self._roster.rows() if row.id in self._problems
+        ]
 
     def has_fork(self) -> bool:
         """Returns whether a listed member is known to have another history."""
@@ -120,7 +134,8 @@ class HistoryGuard:
         self._nonces[member].append(nonce)
         account = decode_account(await exchange(self._history.account(nonce)))
         finding = await self._compare_with_link(member, account) or (
-            Finding.FORKED if member in self._contradicting else self._history.judge(account, seen))
+            Finding.FORKED if member in self._contradicting else self._history.judge(account, seen)
+        )
         verdict = decode_verdict(await exchange(Verdict(finding, self._history.can_readmit(member))))
         action = decide(finding, verdict, has_quorum=self._engine.has_quorum())
         if action is not Action.LINK:
@@ -215,8 +230,9 @@ class HistoryGuard:
         is_running, leader = await self._is_running(member), self._engine.leader()
         if is_running is False and leader is not None and leader != self._engine.member:
             try:
-                is_running = await self._links.request(leader, IS_RUNNING, {"member": member},
-                                                       timeout_s=2 * self.ask_limit_s)
+                is_running = await self._links.request(
+                    leader, IS_RUNNING, {"member": member}, timeout_s=2 * self.ask_limit_s
+                )
             except RaftmftError as error:
                 is_running = False if UNKNOWN_REQUEST in str(error) else None
         if is_running:
@@ -289,8 +305,9 @@ class HistoryGuard:
     def _find_regressions(self) -> None:
         """Notices followers that keep refusing entries which they have acknowledged to this leader."""
         before, progress = self._regressions, self._engine.progress
-        self._regressions = {member: one.regressions for member, one in progress.items()
-                             if one.regressions >= MIN_REGRESSIONS}
+        self._regressions = {
+            member: one.regressions for member, one in progress.items() if one.regressions >= MIN_REGRESSIONS
+        }
         for member, count in before.items():
             if member not in self._regressions:
                 if self._problems.get(member) == _REGRESSED:

@@ -27,8 +27,9 @@ BY_SECRET_TTL_S = 120
 class Inviting:
     """Creates join tokens. `cluster_key` returns the current cluster key."""
 
-    def __init__(self, seed: Seed, authority: Authority, epoch: Epoch, view: ClusterView,
-                 cluster_key: Callable[[], bytes]) -> None:
+    def __init__(
+        self, seed: Seed, authority: Authority, epoch: Epoch, view: ClusterView, cluster_key: Callable[[], bytes]
+    ) -> None:
         self._seed, self._epoch, self._view, self._cluster_key = seed, epoch, view, cluster_key
         self._authority = authority
 
@@ -38,8 +39,9 @@ class Inviting:
         members = sorted(self._view.members(), key=lambda m: (m.id != self._seed.me, not self._view.alive(m.id)))
         addresses = tuple(address_text(m.host, m.peer_port) for m in members)[:MAX_ADDRESSES]
         pinned = fingerprint_of_pem(self._authority.rows()[0].certificate.encode())
-        token = JoinToken(self._seed.cluster_id, pinned, secret, 0, addresses,
-                          proof_key(self._cluster_key(), hash_of(secret)))
+        token = JoinToken(
+            self._seed.cluster_id, pinned, secret, 0, addresses, proof_key(self._cluster_key(), hash_of(secret))
+        )
         made = await self._epoch.value(TokenCreate(token.hash, mode, ttl_s * 1000, actor))
         return replace(token, expires_ms=int(made["expires_ms"]))
 

@@ -45,9 +45,18 @@ MAX_ANNOUNCED = 1 << 48
 class LaggingCopies:
     """Keeps the map of the lines and this member's lag current. `on_change` is called when the map has changed."""
 
-    def __init__(self, me: str, view: ClusterView, gossip: Gossip, links: PeerLinks,
-                 dial: Callable[[str], Awaitable[TlsStream]], replicator: Replicator, repairer: Repairer,
-                 budget: RateBudget, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        me: str,
+        view: ClusterView,
+        gossip: Gossip,
+        links: PeerLinks,
+        dial: Callable[[str], Awaitable[TlsStream]],
+        replicator: Replicator,
+        repairer: Repairer,
+        budget: RateBudget,
+        on_change: Callable[[], None],
+    ) -> None:
         self._me, self._view, self._gossip, self._links, self._dial = me, view, gossip, links, dial
         self._replicator, self._repairer, self._budget, self._on_change = replicator, repairer, budget, on_change
         self._meter, self._flows = view.lines, replicator.flows
@@ -64,8 +73,12 @@ class LaggingCopies:
     def has_spare_line(self) -> bool:
         """Whether this member lags behind a slow line that uploads do not need, so that repair need not rest."""
         view = self._view
-        return self.own.lag is not None and self._me in view.distances.slow and not view.has_sessions(self._me) and all(
-            view.is_usable(member.id) for member in view.storing())
+        return (
+            self.own.lag is not None
+            and self._me in view.distances.slow
+            and not view.has_sessions(self._me)
+            and all(view.is_usable(member.id) for member in view.storing())
+        )
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -111,8 +124,12 @@ class LaggingCopies:
             return
         for row in self._view.members():
             if row.id in meter.map.slow - before.slow:
-                log.info("the line to member %s is slow (%s/s for one connection), so its copies may lag", row.name,
-                         size_text(int(meter.rates[row.id])), extra=fields(member=row.id))
+                log.info(
+                    "the line to member %s is slow (%s/s for one connection), so its copies may lag",
+                    row.name,
+                    size_text(int(meter.rates[row.id])),
+                    extra=fields(member=row.id),
+                )
             elif row.id in before.slow - meter.map.slow:
                 log.info("the line to member %s is no longer slower than others", row.name, extra=fields(member=row.id))
         self._on_change()
@@ -141,22 +158,26 @@ class LaggingCopies:
         if before is None:
             log.warning("copies on this member lag, because uploads are faster than its line; see raftmft status")
         elif lag.is_growing and not before.is_growing:
-            log.warning("copies on this member lag by %s, and the lag keeps growing; see raftmft status",
-                        size_text(lag.size))
+            log.warning(
+                "copies on this member lag by %s, and the lag keeps growing; see raftmft status", size_text(lag.size)
+            )
 
     def _is_sending(self, member: str) -> bool:
         """Returns whether copies of acknowledged chunks may have waited so long for a line that repair misses them."""
-        return (self._replicator.background_bytes(member) > 0
-                and (member == self._meter.undecided or member in self._meter.map.tiers)
-                and trio.current_time() - self._flows.to[member].acknowledged_start_at >= LATE_COPY_S)
+        return (
+            self._replicator.background_bytes(member) > 0
+            and (member == self._meter.undecided or member in self._meter.map.tiers)
+            and trio.current_time() - self._flows.to[member].acknowledged_start_at >= LATE_COPY_S
+        )
 
     async def _notify(self, member: str) -> None:
         flow = self._flows.to[member]
         chunks, size = flow.deferred_chunks, flow.deferred_bytes
         try:
             with suppress(RaftmftError):  # its repairer finds the chunks anyway, also before version 0.5.0
-                await self._links.request(member, NOTICE,
-                                          {"chunks": chunks, "bytes": size, "is_sending": self._is_sending(member)})
+                await self._links.request(
+                    member, NOTICE, {"chunks": chunks, "bytes": size, "is_sending": self._is_sending(member)}
+                )
         finally:
             flow.deferred_chunks -= chunks
             flow.deferred_bytes -= size

@@ -39,10 +39,16 @@ HAND_OVER_LIMIT_S = 2.0
 class LeaderDuties:
     """Runs on every member, but acts only on the leader. All of its commands are idempotent."""
 
-    def __init__(self, driver: RaftDriver, state: ReplicatedState, bootstrap: Bootstrap | None,
-                 dead_members: Callable[[], Mapping[str, float]], me: str,
-                 avoided: Callable[[], Collection[str]] = frozenset,
-                 outlying: Callable[[], Collection[str]] = frozenset) -> None:
+    def __init__(
+        self,
+        driver: RaftDriver,
+        state: ReplicatedState,
+        bootstrap: Bootstrap | None,
+        dead_members: Callable[[], Mapping[str, float]],
+        me: str,
+        avoided: Callable[[], Collection[str]] = frozenset,
+        outlying: Callable[[], Collection[str]] = frozenset,
+    ) -> None:
         self._driver, self._state, self._bootstrap, self._dead = driver, state, bootstrap, dead_members
         self._me, self._avoided, self._outlying = me, avoided, outlying
         self._voters = VoterPolicy()
@@ -83,9 +89,12 @@ class LeaderDuties:
                 continue
             epoch = machine.members.epoch(member)
             if machine.sessions.count(member) or machine.writers.has(member):
-                log.warning("member %s is %s; ending its sessions", member,
-                            "not working" if member in self._avoided() else "dead",
-                            extra=fields(member=member, epoch=epoch))
+                log.warning(
+                    "member %s is %s; ending its sessions",
+                    member,
+                    "not working" if member in self._avoided() else "dead",
+                    extra=fields(member=member, epoch=epoch),
+                )
                 expiry = Envelope(ExpireMember(member, epoch))
                 while (await self._driver.propose(expiry, timeout_s=ATTEMPT_S)).value.get("more"):
                     pass
@@ -95,8 +104,11 @@ class LeaderDuties:
     async def _raise_level(self) -> None:
         """Activates the highest feature level that every listed member supports."""
         if level := self.level_due():
-            log.info("every member supports feature level %d: upgrading the cluster from level %d", level,
-                     self._state.machine.settings.level)
+            log.info(
+                "every member supports feature level %d: upgrading the cluster from level %d",
+                level,
+                self._state.machine.settings.level,
+            )
             await self._driver.propose(Envelope(FeatureRaise(level)), timeout_s=ATTEMPT_S)
 
     async def _walk_members(self) -> None:
@@ -108,19 +120,35 @@ class LeaderDuties:
             return
         if status.role != "leader":
             return
-        candidates = [Candidate(row.id, row.zone, is_retiring=row.mode in ("draining", "leaving"),
-                                is_witness=row.mode == "witness", has_booted=row.epoch > 0,
-                                is_avoided=row.id in self._avoided(), is_outlying=row.id in self._outlying())
-                      for row in rows]
+        candidates = [
+            Candidate(
+                row.id,
+                row.zone,
+                is_retiring=row.mode in ("draining", "leaving"),
+                is_witness=row.mode == "witness",
+                has_booted=row.epoch > 0,
+                is_avoided=row.id in self._avoided(),
+                is_outlying=row.id in self._outlying(),
+            )
+            for row in rows
+        ]
         plan = self._voters.plan(status, candidates, self._state.machine.options.voter_limit, trio.current_time())
         if not status.is_settled:
             return
         self._driver.want_members([row.id for row in rows], plan.promote, plan.demote)
         for row in rows:
             if row.joined and row.id in plan.promote + plan.demote:
-                log.info("making member %s a %s", row.name, "voter" if plan.promote else "non-voter",
-                         extra=fields(member=row.id))
+                log.info(
+                    "making member %s a %s",
+                    row.name,
+                    "voter" if plan.promote else "non-voter",
+                    extra=fields(member=row.id),
+                )
             elif not row.joined and row.id in plan.in_place:
-                log.info("member %s has caught up and is now a %s", row.name,
-                         "voter" if row.id in status.configuration.voters else "non-voter", extra=fields(member=row.id))
+                log.info(
+                    "member %s has caught up and is now a %s",
+                    row.name,
+                    "voter" if row.id in status.configuration.voters else "non-voter",
+                    extra=fields(member=row.id),
+                )
                 await self._driver.propose(Envelope(MemberReady(row.id)), timeout_s=ATTEMPT_S)

@@ -10,8 +10,16 @@ from raftmft.core.options import QUEUE_KEY
 from raftmft.core.pause import COMMAND, NOTICE
 from raftmft.text.display import counted
 
-SHAPE = {"since": str, "source": str, "snapshot": str, "backup_time": str, "command": str, "text": str,
-         "waiting_events": int, "filling_rules": [str]}
+SHAPE = {
+    "since": str,
+    "source": str,
+    "snapshot": str,
+    "backup_time": str,
+    "command": str,
+    "text": str,
+    "waiting_events": int,
+    "filling_rules": [str],
+}
 FILLING_SHARE = 0.8
 """A rule's queue is reported once it has reached this share of its limit."""
 
@@ -21,17 +29,28 @@ def describe_pause(machine: Machine) -> dict[str, Any] | None:
     if (pause := machine.pause.current()) is None:
         return None
     limit = machine.options.get(QUEUE_KEY)
-    queues = machine.catalog.rows("SELECT name, waiting, failed FROM rules WHERE waiting + failed >= ? "
-                                  "ORDER BY waiting + failed DESC, name", FILLING_SHARE * limit)
+    queues = machine.catalog.rows(
+        "SELECT name, waiting, failed FROM rules WHERE waiting + failed >= ? ORDER BY waiting + failed DESC, name",
+        FILLING_SHARE * limit,
+    )
     filling = [name for name, _, _ in queues]
     text = NOTICE
     if filling:
         name, waiting, failed = queues[0]
-        text += (f" Rule {name} has queued {waiting + failed} of at most {counted(limit, 'event')}, and further "
-                 f"events are lost: resume the cluster, or raise the option {QUEUE_KEY}.")
-    return {"since": time_text(pause.since_ms), "source": pause.source, "snapshot": pause.snapshot,
-            "backup_time": time_text(pause.backup_ms), "command": COMMAND, "text": text,
-            "waiting_events": machine.rules.counts()["waiting"], "filling_rules": filling}
+        text += (
+            f" Rule {name} has queued {waiting + failed} of at most {counted(limit, 'event')}, and further "
+            f"events are lost: resume the cluster, or raise the option {QUEUE_KEY}."
+        )
+    return {
+        "since": time_text(pause.since_ms),
+        "source": pause.source,
+        "snapshot": pause.snapshot,
+        "backup_time": time_text(pause.backup_ms),
+        "command": COMMAND,
+        "text": text,
+        "waiting_events": machine.rules.counts()["waiting"],
+        "filling_rules": filling,
+    }
 
 
 def time_text(moment_ms: int) -> str:

@@ -27,8 +27,9 @@ class QuorumWatch:
     `end_sessions` ends all sessions on this node.
     """
 
-    def __init__(self, epoch: Epoch, has_quorum: Callable[[], bool],
-                 end_sessions: Callable[[str], Awaitable[None]]) -> None:
+    def __init__(
+        self, epoch: Epoch, has_quorum: Callable[[], bool], end_sessions: Callable[[str], Awaitable[None]]
+    ) -> None:
         self._epoch, self._has_quorum, self._end_sessions = epoch, has_quorum, end_sessions
         self.has_given_up = False
 
@@ -46,8 +47,10 @@ class QuorumWatch:
             elif lost_at is None:
                 lost_at = trio.current_time()
             elif not self.has_given_up and trio.current_time() - lost_at >= WITHOUT_QUORUM_S:
-                log.error("no quorum, or the disk accepts no writes, for %.0f s: ending all sessions on this node",
-                          WITHOUT_QUORUM_S)
+                log.error(
+                    "no quorum, or the disk accepts no writes, for %.0f s: ending all sessions on this node",
+                    WITHOUT_QUORUM_S,
+                )
                 self.has_given_up = True
                 await self._end_sessions("no quorum")
             await beat(LOOK_EVERY_S)

@@ -49,8 +49,11 @@ class RedundancyCheck:
         facts = self._facts()
         waiting = [counted(sessions, "session")] if (sessions := facts.recorded_sessions.get(member.id)) else []
         try:
-            relays = self._relays() if member.id == self._me else await self._links.request(
-                member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
+            relays = (
+                self._relays()
+                if member.id == self._me
+                else await self._links.request(member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
+            )
             waiting += [f"{counted(relays, 'relayed connection')}"] if relays else []
         except RequestFailed:
             pass  # version 0.1.0 does not support this request

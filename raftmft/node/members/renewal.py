@@ -48,9 +48,17 @@ RETRY_S = 5.0
 class Renewal:
     """Maintains this member's TLS files, and calls each of `reloads` after it has changed them."""
 
-    def __init__(self, cluster_id: str, me: str, files: CertificateFiles, state: ReplicatedState, epoch: Epoch,
-                 authority: Authority, reloads: Sequence[Callable[[CertificateFiles], None]],
-                 clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        cluster_id: str,
+        me: str,
+        files: CertificateFiles,
+        state: ReplicatedState,
+        epoch: Epoch,
+        authority: Authority,
+        reloads: Sequence[Callable[[CertificateFiles], None]],
+        clock_ms: Callable[[], int],
+    ) -> None:
         self._cluster_id, self._me, self._files, self._state, self._epoch = cluster_id, me, files, state, epoch
         self._authority, self._reloads, self._clock_ms = authority, reloads, clock_ms
         self._trusted = files.authority.read_bytes()
@@ -109,8 +117,10 @@ class Renewal:
     async def adopt(self) -> None:
         """Gets a certificate of the current CA if necessary, and reports that. Raises RaftmftError or OSError."""
         current = self._authority.rows()[0].certificate
-        if not is_issued_by(x509.load_pem_x509_certificate(self._files.certificate.read_bytes()),
-                            [x509.load_pem_x509_certificate(current.encode())]):
+        if not is_issued_by(
+            x509.load_pem_x509_certificate(self._files.certificate.read_bytes()),
+            [x509.load_pem_x509_certificate(current.encode())],
+        ):
             await self.renew()
         async with self._one_at_a_time:
             self._load()  # an earlier attempt may have failed after it had replaced the files
@@ -138,8 +148,11 @@ class Renewal:
             await self._add(issued.certificate, issued.fingerprint)
             await trio.to_thread.run_sync(take, self._files)
             self._load()
-            log.info("renewed this member's certificate: %s, valid until %s", issued.fingerprint[:16],
-                     expires_at(issued.certificate).isoformat())
+            log.info(
+                "renewed this member's certificate: %s, valid until %s",
+                issued.fingerprint[:16],
+                expires_at(issued.certificate).isoformat(),
+            )
             await self._retire_others()
             return issued.fingerprint
 

@@ -46,10 +46,22 @@ class Rollover:
     `cluster_time_ms` is the median of the voters' clocks on the leader, whose own clock must not cause a rotation.
     """
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, authority: Authority, renewal: Renewal,
-                 cluster_key: Callable[[], bytes], leads: Callable[[], bool], on_change: Callable[[], None],
-                 clock_ms: Callable[[], int], cluster_time_ms: Callable[[], int], *,
-                 stagger_s: float = STAGGER_S, key_wait_s: float = KEY_WAIT_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        authority: Authority,
+        renewal: Renewal,
+        cluster_key: Callable[[], bytes],
+        leads: Callable[[], bool],
+        on_change: Callable[[], None],
+        clock_ms: Callable[[], int],
+        cluster_time_ms: Callable[[], int],
+        *,
+        stagger_s: float = STAGGER_S,
+        key_wait_s: float = KEY_WAIT_S,
+    ) -> None:
         self._me, self._machine, self._epoch = me, state.machine, epoch
         self.stagger_s, self.key_wait_s = stagger_s, key_wait_s
         self._authority, self._renewal, self._cluster_key = authority, renewal, cluster_key
@@ -118,11 +130,23 @@ class Rollover:
         base, keys = self._authority.rows()[0].certificate, self._authority.keys()
         now_ms = max(self._clock_ms(), self._cluster_time_ms())  # a clock that is behind must not shorten the overlap
         if overlap_ms and utc(now_ms) < begins_at(base.encode()):
-            raise ConfigError("the cluster's CA is not valid yet; correct this host's clock, or use --overlap 0s if it "
-                              "is right")
+            raise ConfigError(
+                "the cluster's CA is not valid yet; correct this host's clock, or use --overlap 0s if it is right"
+            )
         new, cross = succeed_authority(Issued(base.encode(), keys[0]), utc(now_ms))
         sealed = seal(self._cluster_key(), AUTHORITY_KEY, b"".join([new.key, *keys][:MAX_AUTHORITIES]))
         until_ms = min(now_ms + overlap_ms, self._authority.end_ms() - MARGIN_MS) if overlap_ms else 0
-        await self._epoch.value(c.AuthorityRotate(base, new.certificate.decode(), new.fingerprint, cross.decode(),
-                                                  self._machine.settings.key, sealed, now_ms, until_ms, actor))
+        await self._epoch.value(
+            c.AuthorityRotate(
+                base,
+                new.certificate.decode(),
+                new.fingerprint,
+                cross.decode(),
+                self._machine.settings.key,
+                sealed,
+                now_ms,
+                until_ms,
+                actor,
+            )
+        )
         log.warning("rotated the cluster's CA to %s; see raftmft ca status", new.fingerprint[:16])

@@ -41,8 +41,22 @@ FORMAT = 1
 INTRODUCTION = "roster"
 """The kind of control message that carries an introduction."""
 MAX_INTRODUCED = 2 * MAX_MEMBERS
-_CHANGES = (c.Bootstrap, c.MemberAdmit, c.MemberReturn, c.MemberReady, c.MemberSet, c.MemberZone, c.MemberRemove,
-            c.CertAdd, c.CertRetire, c.CertRevoke, c.ConfigSet, c.Refound, Arrange, PlanStep)
+_CHANGES = (
+    c.Bootstrap,
+    c.MemberAdmit,
+    c.MemberReturn,
+    c.MemberReady,
+    c.MemberSet,
+    c.MemberZone,
+    c.MemberRemove,
+    c.CertAdd,
+    c.CertRetire,
+    c.CertRevoke,
+    c.ConfigSet,
+    c.Refound,
+    Arrange,
+    PlanStep,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +117,10 @@ class Roster:
 
     def peer_addresses(self) -> dict[str, tuple[str, int]]:
         """Returns each member's host and peer port, by member id."""
-        return {contact.member: (contact.host, 0 if self.is_cut_off else contact.peer_port)
-                for contact in self._contacts.values()}
+        return {
+            contact.member: (contact.host, 0 if self.is_cut_off else contact.peer_port)
+            for contact in self._contacts.values()
+        }
 
     def gossip_addresses(self) -> dict[str, tuple[str, int]]:
         """Returns each member's host and gossip port, by member id."""
@@ -112,8 +128,11 @@ class Roster:
 
     def others(self) -> tuple[Other, ...]:
         """Returns what this member needs to find and recognize the others after it has lost its state."""
-        return tuple(Other(contact.fingerprint, contact.host, contact.peer_port)
-                     for contact in self._contacts.values() if contact.member != self._seed.me)
+        return tuple(
+            Other(contact.fingerprint, contact.host, contact.peer_port)
+            for contact in self._contacts.values()
+            if contact.member != self._seed.me
+        )
 
     def introduction(self) -> bytes:
         """Returns the introduction that this member sends on each new link."""
@@ -126,8 +145,11 @@ class Roster:
         if index <= self._state.applied or index <= self._introduced[0]:
             return
         if set(contacts) - set(self._contacts.values()):
-            log.info("member %s introduced members that are not listed here yet", member,
-                     extra=fields(member=member, index=index))
+            log.info(
+                "member %s introduced members that are not listed here yet",
+                member,
+                extra=fields(member=member, index=index),
+            )
         self._introduced = (index, contacts)
         self._changed()
 
@@ -140,9 +162,12 @@ class Roster:
         why_not = self._objection(member, certificate, chain, self._known_contacts())
         if why_not:
             return why_not
-        log.info("member %s presented a certificate that is not listed here yet; accepting it because its listed "
-                 "certificate endorses it",
-                 member, extra=fields(member=member))
+        log.info(
+            "member %s presented a certificate that is not listed here yet; accepting it because its listed "
+            "certificate endorses it",
+            member,
+            extra=fields(member=member),
+        )
         self._endorsed[member] = certificate, chain
         self._changed()
         return ""
@@ -171,15 +196,20 @@ class Roster:
             return []
         certificates = self._state.machine.certificates.listed()
         rows = {row.id: row for row in self._state.machine.members.list()}
-        return [Contact(fingerprint, member, rows[member].host, rows[member].peer_port, rows[member].gossip_port)
-                for fingerprint, member in certificates.items() if member in rows]
+        return [
+            Contact(fingerprint, member, rows[member].host, rows[member].peer_port, rows[member].gossip_port)
+            for fingerprint, member in certificates.items()
+            if member in rows
+        ]
 
     def _known_contacts(self) -> dict[str, Contact]:
         """Returns the listed and the introduced contacts, by fingerprint."""
         known: dict[str, Contact] = {}
         if self.mine() is None or not self._is_of_this_cluster():
-            known |= {m.fingerprint: Contact(m.fingerprint, m.id, m.host, m.peer_port, m.gossip_port)
-                      for m in self._seed.members}
+            known |= {
+                m.fingerprint: Contact(m.fingerprint, m.id, m.host, m.peer_port, m.gossip_port)
+                for m in self._seed.members
+            }
         if self._introduced[0] > self._state.applied:
             known |= {contact.fingerprint: contact for contact in self._introduced[1]}
         for contact in self._listed():  # last, so that the replicated list overrides introductions
@@ -221,23 +251,41 @@ class Roster:
 
 
 def _row(spec: MemberSpec) -> MemberRow:
-    return MemberRow(spec.id, spec.name, spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint,
-                     spec.mode, spec.weight)
+    return MemberRow(
+        spec.id,
+        spec.name,
+        spec.host,
+        spec.peer_port,
+        spec.gossip_port,
+        spec.sftp_port,
+        spec.fingerprint,
+        spec.mode,
+        spec.weight,
+    )
 
 
 def _decode(body: bytes) -> tuple[int, tuple[Contact, ...]]:
     value = unpack(body)
     if type(value) is list and value and type(value[0]) is int and value[0] > FORMAT:
         return 0, ()
-    if type(value) is not list or len(value) != 3 or value[0] != FORMAT or type(value[1]) is not int or (
-            type(value[2]) is not list or len(value[2]) > MAX_INTRODUCED):
+    if (
+        type(value) is not list
+        or len(value) != 3
+        or value[0] != FORMAT
+        or type(value[1]) is not int
+        or (type(value[2]) is not list or len(value[2]) > MAX_INTRODUCED)
+    ):
         raise FrameError("a malformed introduction")
     contacts = []
     for item in value[2]:
         match item:
             case [str(fingerprint), str(member), str(host), int(peer_port), int(gossip_port)] if (
-                    len(fingerprint) == 64 and 0 < len(member) <= 64 and 0 < len(host) <= 253
-                    and 0 < peer_port < 65536 and 0 < gossip_port < 65536):
+                len(fingerprint) == 64
+                and 0 < len(member) <= 64
+                and 0 < len(host) <= 253
+                and 0 < peer_port < 65536
+                and 0 < gossip_port < 65536
+            ):
                 contacts.append(Contact(fingerprint, member, host, peer_port, gossip_port))
             case _:
                 raise FrameError("an introduction with a malformed contact")

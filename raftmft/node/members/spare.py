@@ -73,14 +73,15 @@ def read_spare(data_dir: DataDir) -> Spare | None:
         return None
     try:
         magic, version, checksum = _HEAD.unpack_from(data)
-        body = data[_HEAD.size:]
+        body = data[_HEAD.size :]
         if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(body)):
             seed, authority, certificate, key, others = unpack(body)
             return Spare(seed, authority, certificate, key, tuple(Other(*other) for other in others))
     except (struct.error, FrameError, ValueError, TypeError):
         pass
-    log.warning("%s is damaged or from another version; it will be rewritten", data_dir.spare,
-                extra=fields(file=data_dir.spare))
+    log.warning(
+        "%s is damaged or from another version; it will be rewritten", data_dir.spare, extra=fields(file=data_dir.spare)
+    )
     return None
 
 
@@ -93,9 +94,12 @@ def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
             return False
     except RaftmftError:
         return False
-    body = msgpack.packb([
-        *(path.read_bytes() for path in (data_dir.seed, files.authority, files.certificate, files.key)),
-        [[other.fingerprint, other.host, other.port] for other in others]])
+    body = msgpack.packb(
+        [
+            *(path.read_bytes() for path in (data_dir.seed, files.authority, files.certificate, files.key)),
+            [[other.fingerprint, other.host, other.port] for other in others],
+        ]
+    )
     write_file(data_dir.spare, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
     return True
 
@@ -113,8 +117,11 @@ def restore_identity_files(data_dir: DataDir) -> None:
     if _seed_is_damaged(data_dir, spare.seed):
         _replace(data_dir, data_dir.seed, spare.seed)
     if not _certificates_match(data_dir) or _is_flipped(files.certificate.read_bytes(), spare.certificate):
-        for path, copy in ((files.authority, spare.authority), (files.certificate, spare.certificate),
-                           (files.key, spare.key)):
+        for path, copy in (
+            (files.authority, spare.authority),
+            (files.certificate, spare.certificate),
+            (files.key, spare.key),
+        ):
             if not path.exists() or path.read_bytes() != copy:
                 _replace(data_dir, path, copy)
     if spare.others:
@@ -173,8 +180,9 @@ def _certificates_match(data_dir: DataDir) -> bool:
 class SpareUpdater:
     """Keeps the spare copy up to date. `others` returns the other members."""
 
-    def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]], *,
-                 look_every_s: float = LOOK_EVERY_S) -> None:
+    def __init__(
+        self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]], *, look_every_s: float = LOOK_EVERY_S
+    ) -> None:
         self._data_dir, self._others = data_dir, others
         self.look_every_s = look_every_s
         self._copied: object = None
@@ -190,14 +198,23 @@ class SpareUpdater:
             self._kicked = trio.Event()
             files, others = self._data_dir.certificates, self._others()
             try:
-                present = others, [(info.st_ino, info.st_mtime_ns, info.st_size) for info in (
-                    path.stat() for path in (self._data_dir.seed, files.authority, files.certificate, files.key))]
+                present = (
+                    others,
+                    [
+                        (info.st_ino, info.st_mtime_ns, info.st_size)
+                        for info in (
+                            path.stat() for path in (self._data_dir.seed, files.authority, files.certificate, files.key)
+                        )
+                    ],
+                )
                 if present != self._copied and await trio.to_thread.run_sync(write_spare, self._data_dir, others):
                     self._copied = present
             except OSError as error:
                 note_error(error)
-                log.info("the spare copy of this member's identity files could not be updated (%s); retrying",
-                         error.strerror or error)
+                log.info(
+                    "the spare copy of this member's identity files could not be updated (%s); retrying",
+                    error.strerror or error,
+                )
             note_run()
             with trio.move_on_after(self.look_every_s):
                 await self._kicked.wait()

@@ -52,20 +52,29 @@ def describe(facts: Facts) -> dict[str, Any]:
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
     reasons += facts.history_problems
     failed = [m for m in facts.members if not facts.is_working(m)]
-    reasons += [f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
-                for m in failed if facts.states.get(m.id) == "alive"]
+    reasons += [
+        f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
+        for m in failed
+        if facts.states.get(m.id) == "alive"
+    ]
     reasons += (lags := _lag_reasons(facts))
     if missing:
-        reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
-                       "file list --damaged lists the files)")
+        reasons.append(
+            f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
+            "file list --damaged lists the files)"
+        )
     reasons += _shortage_reasons(facts)
-    disk_reasons = {m: _disk_reason(facts, m) for m in facts.members
-                    if m not in dead and _disk(facts, m) is not Disk.STALLED}  # that is part of its health
+    disk_reasons = {
+        m: _disk_reason(facts, m) for m in facts.members if m not in dead and _disk(facts, m) is not Disk.STALLED
+    }  # that is part of its health
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
-    reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
-                for m in facts.members if m.id in facts.without_udp and m not in dead]
+    reasons += [
+        f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
+        for m in facts.members
+        if m.id in facts.without_udp and m not in dead
+    ]
     serving = _serving(facts)
     scored = _scores(facts, [m for m in facts.members if serving[m.id]["serves"]])
     copies = count_copies(facts.members, facts.replicas, facts.is_replicas_set)
@@ -90,26 +99,49 @@ def describe(facts: Facts) -> dict[str, Any]:
     names = {m.id: m.name for m in facts.members}
     to_copy = _to_copy(facts, here)
     return {
-        "cluster": facts.cluster, "verdict": verdict, "availability": availability, "reasons": reasons,
+        "cluster": facts.cluster,
+        "verdict": verdict,
+        "availability": availability,
+        "reasons": reasons,
         "member_problems": [*facts.history_problems, *_shortage_reasons(facts), *lags],
-        "configuration_warnings": warnings, "copies": copies._asdict(),
-        "broken_rules": [{"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
-                         for rule in facts.broken_rules],
-        "leader": names.get(facts.leader or "", None), "term": facts.term, "commit_index": facts.commit_index,
-        "can_lose": {"members": tolerated.members, "disks": disks}, "can_lose_note": tolerated.note,
-        "voting": {"voters": sorted(m.name for m in voting), "non_voters": non_voters, "quorum": majority,
-                   "limit": facts.voter_limit},
-        "under_replicated": under_replicated, "feature_level": facts.level,
-        "under_replicated_note": (_dead_copies_note(facts, dead_storing, len(here), replicas)
-                                  or _full_disks_note(to_copy["chunks"] - missing)),
-        "zones": zone_tolerance.zones(facts.members, facts.voters, {m.id for m in failed}, replicas, missing,
-                                      {m.id for m in storing if not facts.has_share(m)}),
+        "configuration_warnings": warnings,
+        "copies": copies._asdict(),
+        "broken_rules": [
+            {"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
+            for rule in facts.broken_rules
+        ],
+        "leader": names.get(facts.leader or "", None),
+        "term": facts.term,
+        "commit_index": facts.commit_index,
+        "can_lose": {"members": tolerated.members, "disks": disks},
+        "can_lose_note": tolerated.note,
+        "voting": {
+            "voters": sorted(m.name for m in voting),
+            "non_voters": non_voters,
+            "quorum": majority,
+            "limit": facts.voter_limit,
+        },
+        "under_replicated": under_replicated,
+        "feature_level": facts.level,
+        "under_replicated_note": (
+            _dead_copies_note(facts, dead_storing, len(here), replicas) or _full_disks_note(to_copy["chunks"] - missing)
+        ),
+        "zones": zone_tolerance.zones(
+            facts.members,
+            facts.voters,
+            {m.id for m in failed},
+            replicas,
+            missing,
+            {m.id for m in storing if not facts.has_share(m)},
+        ),
         "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
         "to_copy": to_copy,
-        "members": [_member(facts, m) | _health(facts, m) | _distance(facts, m) | serving[m.id] | scored[m.id]
-                    for m in sorted(facts.members, key=lambda m: m.name)],
+        "members": [
+            _member(facts, m) | _health(facts, m) | _distance(facts, m) | serving[m.id] | scored[m.id]
+            for m in sorted(facts.members, key=lambda m: m.name)
+        ],
     }
 
 
@@ -126,25 +158,34 @@ def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, repl
         return ""
     names = " and ".join(sorted(m.name for m in dead))
     is_one = len(dead) == 1
-    text = (f"up to {counted(facts.chunk_count, 'chunk has', 'chunks have')} a copy on {names}, which "
-            f"{'is' if is_one else 'are'} dead. These copies are not among those still to copy")
+    text = (
+        f"up to {counted(facts.chunk_count, 'chunk has', 'chunks have')} a copy on {names}, which "
+        f"{'is' if is_one else 'are'} dead. These copies are not among those still to copy"
+    )
     if living < replicas or not facts.has_quorum:
         return f"{text}, because too few members are left to replace them all; start {names} again"
-    return (f"{text}; other members replace them after repair.after_s, but they count as missing until {names} "
-            f"{'is' if is_one else 'are'} back or removed")
+    return (
+        f"{text}; other members replace them after repair.after_s, but they count as missing until {names} "
+        f"{'is' if is_one else 'are'} back or removed"
+    )
 
 
 def _full_disks_note(chunks: int) -> str:
     """Explains why `to_copy` exceeds `under_replicated` by this many chunks. Returns "" if it does not."""
     if chunks <= 0:
         return ""
-    return (f"the content still to copy includes {counted(chunks, 'chunk')} for members without disk space; "
-            "other members store those copies in the meantime")
+    return (
+        f"the content still to copy includes {counted(chunks, 'chunk')} for members without disk space; "
+        "other members store those copies in the meantime"
+    )
 
 
 def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
-    lines = [f"{'inspection ' if rule.affects_inspection else ''}rule {rule.name} is broken: {rule.problems[0]} "
-             f"(see raftmft rule show {shlex.quote(rule.name)})" for rule in rules[:MAX_RULES_NAMED]]
+    lines = [
+        f"{'inspection ' if rule.affects_inspection else ''}rule {rule.name} is broken: {rule.problems[0]} "
+        f"(see raftmft rule show {shlex.quote(rule.name)})"
+        for rule in rules[:MAX_RULES_NAMED]
+    ]
     if omitted := len(rules[MAX_RULES_NAMED:]):
         lines.append(f"{counted(omitted, 'more rule is', 'more rules are')} broken (see raftmft rule list)")
     return lines
@@ -152,8 +193,11 @@ def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
 
 def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
     """Returns, by member id, whether the member receives new sessions and why."""
-    ranks = {m.id: (not facts.is_working(m), routing.rank(m, facts.load_of(m)))
-             for m in facts.members if not hindrance(facts, m)}
+    ranks = {
+        m.id: (not facts.is_working(m), routing.rank(m, facts.load_of(m)))
+        for m in facts.members
+        if not hindrance(facts, m)
+    }
     best = min(ranks.values(), default=None)
 
     def why(member: MemberRow) -> str:
@@ -172,27 +216,39 @@ def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
 
 def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, Any]]:
     """Returns each member's routing score by id. Only the members that receive new sessions have one."""
-    found = scores.scores({m.id: m.weight for m in serving}, {m.id: facts.load_of(m) for m in serving}, {},
-                          facts.leader)
-    return {m.id: {"score": round(found[m.id].value, 1), "score_cause": found[m.id].cause} if m.id in found else
-            {"score": None, "score_cause": ""} for m in facts.members}
+    found = scores.scores(
+        {m.id: m.weight for m in serving}, {m.id: facts.load_of(m) for m in serving}, {}, facts.leader
+    )
+    return {
+        m.id: {"score": round(found[m.id].value, 1), "score_cause": found[m.id].cause}
+        if m.id in found
+        else {"score": None, "score_cause": ""}
+        for m in facts.members
+    }
 
 
 def _health(facts: Facts, member: MemberRow) -> dict[str, Any]:
     health = facts.health_of(member)
     times = {"log_sync_s": health.log_sync_s, "content_sync_s": health.content_sync_s, "lag_s": health.lag_s}
-    return {"health": health.condition.value, "health_reason": health.reason,
-            "has_share": facts.is_reporting(member) and (not member.stores or facts.has_share(member)),
-            **{key: None if seconds is None else round(float(seconds), 3) for key, seconds in times.items()}}
+    return {
+        "health": health.condition.value,
+        "health_reason": health.reason,
+        "has_share": facts.is_reporting(member) and (not member.stores or facts.has_share(member)),
+        **{key: None if seconds is None else round(float(seconds), 3) for key, seconds in times.items()},
+    }
 
 
 def _distance(facts: Facts, member: MemberRow) -> dict[str, Any]:
     distances, is_known = facts.distances, facts.is_reporting(member)
     times = {"round_trip_s": distances.round_trips_s, "majority_round_trip_s": distances.to_majority_s}
-    return {"is_distant": is_known and member.id in distances.distant,
-            "distance_reason": distances.reason(member.id) if is_known else "",
-            **{key: round(known_s[member.id], 6) if is_known and member.id in known_s else None
-               for key, known_s in times.items()}}
+    return {
+        "is_distant": is_known and member.id in distances.distant,
+        "distance_reason": distances.reason(member.id) if is_known else "",
+        **{
+            key: round(known_s[member.id], 6) if is_known and member.id in known_s else None
+            for key, known_s in times.items()
+        },
+    }
 
 
 def _load(facts: Facts, member: MemberRow, what: str) -> int:
@@ -201,8 +257,11 @@ def _load(facts: Facts, member: MemberRow, what: str) -> int:
 
 def _room(facts: Facts, member: MemberRow) -> int:
     """Returns the bytes available for content. Version 0.1.0 reports only the free space."""
-    return _load(facts, member, "room_mib") << 20 if _load(facts, member, "disk_mib") else _load(
-        facts, member, "disk_free")
+    return (
+        _load(facts, member, "room_mib") << 20
+        if _load(facts, member, "disk_mib")
+        else _load(facts, member, "disk_free")
+    )
 
 
 def _disk(facts: Facts, member: MemberRow) -> Disk:
@@ -217,10 +276,16 @@ def _shortage_reasons(facts: Facts) -> list[str]:
 
 
 def _lag_reasons(facts: Facts) -> list[str]:
-    return [f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line"
-            + (f", now by {size_text(lag.size)}: recent uploads are only on other members" if lag.size else
-               "; it is checking that it has caught up")
-            for m in facts.members if (lag := facts.copy_lag_of(m))]
+    return [
+        f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line"
+        + (
+            f", now by {size_text(lag.size)}: recent uploads are only on other members"
+            if lag.size
+            else "; it is checking that it has caught up"
+        )
+        for m in facts.members
+        if (lag := facts.copy_lag_of(m))
+    ]
 
 
 def _disk_reason(facts: Facts, member: MemberRow) -> str:
@@ -229,14 +294,16 @@ def _disk_reason(facts: Facts, member: MemberRow) -> str:
 
 
 def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
-    """Returns what these members lack and how long the slowest will take at its current rate (None without progress).
-    """
+    """Returns what these members lack and how long the slowest will take at its current rate (None without progress)."""
     loads = [load for load in map(facts.load_of, members) if load.missing_chunks]
     unsized = sum(load.missing_chunks for load in loads if not load.missing_bytes)
     size = sum(load.missing_bytes for load in loads) + unsized * facts.content_bytes // max(1, facts.chunk_count)
     waits = [_remaining_s(load, facts.repair_bytes_per_s) for load in loads]
-    return {"chunks": sum(load.missing_chunks for load in loads), "bytes": size,
-            "seconds": None if None in waits else max((wait for wait in waits if wait is not None), default=0)}
+    return {
+        "chunks": sum(load.missing_chunks for load in loads),
+        "bytes": size,
+        "seconds": None if None in waits else max((wait for wait in waits if wait is not None), default=0),
+    }
 
 
 def _remaining_s(load: Load, limit_bytes_per_s: int) -> int | None:
@@ -265,17 +332,25 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
         role = "witness" if member.mode == "witness" else "follower"
     sessions = load.get("sessions")
     return {
-        "name": member.name, "zone": member.zone, "mode": member.mode, "role": role,
+        "name": member.name,
+        "zone": member.zone,
+        "mode": member.mode,
+        "role": role,
         "state": facts.states.get(member.id, "dead"),
-        "is_reporting": is_reporting, "applied_index": applied_index,
+        "is_reporting": is_reporting,
+        "applied_index": applied_index,
         "sessions": facts.recorded_sessions.get(member.id, 0) if sessions is None else sessions,
-        "load": round(float(load.get("cpu", 0.0)), 3), "disk_free_bytes": load.get("disk_free", 0),
-        "version": version, "feature_level": member.supports,
+        "load": round(float(load.get("cpu", 0.0)), 3),
+        "disk_free_bytes": load.get("disk_free", 0),
+        "version": version,
+        "feature_level": member.supports,
         "disk": _disk(facts, member).name.lower() if is_reporting else "unknown",
         "disk_size_bytes": _load(facts, member, "disk_mib") << 20,
-        "room_bytes": _room(facts, member), "live_bytes": _load(facts, member, "live_mib") << 20,
+        "room_bytes": _room(facts, member),
+        "live_bytes": _load(facts, member, "live_mib") << 20,
         "reclaimable_bytes": _load(facts, member, "reclaimable_mib") << 20,
         "missing_chunks": _load(facts, member, "missing_chunks"),
         "copy_lag": {"bytes": lag.size, "seconds": lag.seconds, "is_growing": lag.is_growing}
-        if (lag := facts.copy_lag_of(member)) else None,
+        if (lag := facts.copy_lag_of(member))
+        else None,
     }

@@ -42,7 +42,8 @@ def tolerance(facts: Facts) -> Tolerance:
         Tolerance(with_space - acknowledged_copies(facts), f"uploads can be stored on {counted(with_space, 'member')}"),
         Tolerance(serving - 1, f"sessions can be served by {counted(serving, 'member')}"),
         Tolerance(proven_copies(facts) - 1, _copies_note(facts, working)),
-        key=lambda limit: limit.members)
+        key=lambda limit: limit.members,
+    )
     if names := with_broken_links(facts, working):
         # Without all but one of them, the remaining members reach each other.
         members, note = members - max(1, len(names) - 1), f"links of {', '.join(names)} are down (raftmft doctor)"

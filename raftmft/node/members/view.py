@@ -1,5 +1,4 @@
-"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft driver.
-"""
+"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft driver."""
 
 from __future__ import annotations
 
@@ -267,8 +266,9 @@ class ClusterView:
         delays_s = self.distances.relay_delays_s(loads, leader)
         reached = [member for member in joined if self.reaches(member.id)]
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
-        chosen = (self._router.route(reached, loads, leader, now, delays_s)
-                  or self._router.route(joined, loads, leader, now, delays_s))
+        chosen = self._router.route(reached, loads, leader, now, delays_s) or self._router.route(
+            joined, loads, leader, now, delays_s
+        )
         if chosen is not None and chosen != self._seed.me:
             self.relay_lines.used.add(chosen)
         return chosen
@@ -276,12 +276,16 @@ class ClusterView:
     def standing(self) -> routing.Standing | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
         loads, leader = self._live_loads(), self._driver.status().leader
-        return routing.standing(self.members(), loads, self._seed.me, leader,
-                                self.distances.gateway_delays_s(loads, leader))
+        return routing.standing(
+            self.members(), loads, self._seed.me, leader, self.distances.gateway_delays_s(loads, leader)
+        )
 
     def _live_loads(self) -> dict[str, Load]:
-        loads = {member: view.load for member, view in self._seen().items()
-                 if view.state == "alive" and view.load is not None}
+        loads = {
+            member: view.load
+            for member, view in self._seen().items()
+            if view.state == "alive" and view.load is not None
+        }
         loads[self._seed.me] = self._my_load()
         for member in self.assessment.avoided.intersection(loads):  # routing makes a stalled member the last resort
             loads[member] = replace(loads[member], disk=max(loads[member].disk, Disk.STALLED))
@@ -319,14 +323,26 @@ class ClusterView:
         chunks, size = content_totals(machine)
         replicas = machine.options.row("replicas")
         return Facts(
-            cluster=self._seed.cluster, members=self.members(), states=self.states(), loads=self.loads(),
-            recorded_sessions={m.id: machine.sessions.count(m.id) for m in self.members()}, leader=status.leader,
-            term=status.term, commit_index=status.commit_index, has_quorum=status.has_quorum,
-            replicas=self._wanted_replicas(), voters=status.configuration.voters,
-            health={m.id: self.health(m.id) for m in self.members()}, is_blocked=self.is_blocked(),
-            voter_limit=machine.options.voter_limit, distances=self.distances,
+            cluster=self._seed.cluster,
+            members=self.members(),
+            states=self.states(),
+            loads=self.loads(),
+            recorded_sessions={m.id: machine.sessions.count(m.id) for m in self.members()},
+            leader=status.leader,
+            term=status.term,
+            commit_index=status.commit_index,
+            has_quorum=status.has_quorum,
+            replicas=self._wanted_replicas(),
+            voters=status.configuration.voters,
+            health={m.id: self.health(m.id) for m in self.members()},
+            is_blocked=self.is_blocked(),
+            voter_limit=machine.options.voter_limit,
+            distances=self.distances,
             history_problems=self.history_problems(),
-            level=machine.settings.level, chunk_count=chunks, content_bytes=size,
+            level=machine.settings.level,
+            chunk_count=chunks,
+            content_bytes=size,
             without_udp=self._gossip.without_udp() if self._gossip else (),
             repair_bytes_per_s=machine.options.get(REPAIR_RATE_KEY),
-            is_replicas_set=replicas is not None and replicas.is_set)
+            is_replicas_set=replicas is not None and replicas.is_set,
+        )

@@ -25,8 +25,16 @@ from raftmft.wire.worker.members import Credentials, Members, Peer
 class WorkerPeers:
     """Keeps the workers' view of the members up to date. `linked` returns the members that have a control link."""
 
-    def __init__(self, seed: Seed, state: ReplicatedState, roster: Roster, view: ClusterView, files: CertificateFiles,
-                 linked: Callable[[], Collection[str]], workers: Callable[[], Workers]) -> None:
+    def __init__(
+        self,
+        seed: Seed,
+        state: ReplicatedState,
+        roster: Roster,
+        view: ClusterView,
+        files: CertificateFiles,
+        linked: Callable[[], Collection[str]],
+        workers: Callable[[], Workers],
+    ) -> None:
         self._seed, self._state, self._roster, self._view = seed, state, roster, view
         self._linked, self._workers = linked, workers
         self._credentials = credentials_of(files)
@@ -94,11 +102,26 @@ class WorkerPeers:
     def _gather(self) -> Members:
         view, addresses, linked = self._view, self._roster.peer_addresses(), self._linked()
         lines = view.lines.map
-        peers = {row.id: Peer(*addresses[row.id], view.is_usable(row.id), lines.tier(row.id),
-                              lines.line(row.id).chunk_s, lines.line(row.id).window_bytes) for row in view.members()
-                 if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses}
-        return Members(self._seed.me, self._seed.cluster_id, view.replicas(), view.storing(), peers,
-                       self._roster.directory(), self._state.machine.options.get(TRANSPORT_KEY) == DIRECT)
+        peers = {
+            row.id: Peer(
+                *addresses[row.id],
+                view.is_usable(row.id),
+                lines.tier(row.id),
+                lines.line(row.id).chunk_s,
+                lines.line(row.id).window_bytes,
+            )
+            for row in view.members()
+            if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses
+        }
+        return Members(
+            self._seed.me,
+            self._seed.cluster_id,
+            view.replicas(),
+            view.storing(),
+            peers,
+            self._roster.directory(),
+            self._state.machine.options.get(TRANSPORT_KEY) == DIRECT,
+        )
 
 
 def credentials_of(files: CertificateFiles) -> Credentials:

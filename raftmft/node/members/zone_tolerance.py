@@ -17,8 +17,14 @@ if TYPE_CHECKING:  # `raftmft status` imports this module, and the state machine
     from raftmft.core.members.registry import MemberRow
 
 
-def zones(members: Sequence[MemberRow], voters: Sequence[str], failed: Collection[str], replicas: int,
-          to_copy: int, incomplete: Collection[str] = ()) -> list[dict[str, Any]]:
+def zones(
+    members: Sequence[MemberRow],
+    voters: Sequence[str],
+    failed: Collection[str],
+    replicas: int,
+    to_copy: int,
+    incomplete: Collection[str] = (),
+) -> list[dict[str, Any]]:
     """Returns each zone, sorted by name, with "members", "can_lose" and "reason" ("" if the zone can be lost).
 
     The list is empty if no member has a zone. `replicas` is the effective number of copies, and `to_copy` is the number
@@ -35,8 +41,11 @@ def zones(members: Sequence[MemberRow], voters: Sequence[str], failed: Collectio
         if not any(member.zone == zone for member in storing):
             return ""
         elsewhere = replicas - _most_copies(zone, storing, replicas)
-        doubtful = [member.name for member in storing
-                    if member.zone != zone and (member.id in failed or member.id in incomplete)]
+        doubtful = [
+            member.name
+            for member in storing
+            if member.zone != zone and (member.id in failed or member.id in incomplete)
+        ]
         if elsewhere <= 0:
             return "it may contain all copies of a chunk"
         if to_copy:
@@ -46,22 +55,34 @@ def zones(members: Sequence[MemberRow], voters: Sequence[str], failed: Collectio
     found = []
     for zone in sorted({member.zone for member in members} - {""}):
         why_not = reason(zone)
-        found.append({"name": zone, "members": sorted(member.name for member in members if member.zone == zone),
-                      "can_lose": not why_not, "reason": why_not})
+        found.append(
+            {
+                "name": zone,
+                "members": sorted(member.name for member in members if member.zone == zone),
+                "can_lose": not why_not,
+                "reason": why_not,
+            }
+        )
     return found
 
 
 def describe_zones(found: Sequence[Mapping[str, Any]]) -> list[str]:
     """Returns the result of `zones` as human-readable lines."""
+
     def name(zone: Mapping[str, Any]) -> str:
         return f"{zone['name']} ({', '.join(zone['members'])})"
 
     able = [name(zone) for zone in found if zone["can_lose"]]
-    lines = [f"cannot tolerate the loss of zone {name(zone)}: "
-             f"{zone['reason']}" for zone in found if not zone["can_lose"]]
+    lines = [
+        f"cannot tolerate the loss of zone {name(zone)}: {zone['reason']}" for zone in found if not zone["can_lose"]
+    ]
     if able:
-        lines.insert(0, f"tolerates the loss of any one zone: {', '.join(able)}" if len(able) == len(found) > 1 else
-                     f"tolerates the loss of zone {' or '.join(able)}")
+        lines.insert(
+            0,
+            f"tolerates the loss of any one zone: {', '.join(able)}"
+            if len(able) == len(found) > 1
+            else f"tolerates the loss of zone {' or '.join(able)}",
+        )
     return lines
 
 

@@ -17,6 +17,7 @@ Answer = Callable[[str, dict[str, Any]], Awaitable[Any]]
 
 def contained(answer: Answer) -> Answer:
     """Wraps a feature's handler of a request, so that a bug fails that request instead of stopping the node."""
+
     async def guarded(member: str, args: dict[str, Any]) -> Any:
         try:
             return await answer(member, args)
@@ -45,8 +46,11 @@ class MemberRequest:
         That text omits the member's id, because callers show its name.
         """
         try:
-            return await (self._answer(member, args) if member == self._me else
-                          self._links.request(member, self._operation, args, timeout_s=limit_s))
+            return await (
+                self._answer(member, args)
+                if member == self._me
+                else self._links.request(member, self._operation, args, timeout_s=limit_s)
+            )
         except RaftmftError as error:
             if UNKNOWN_REQUEST in str(error):
                 return self._needs_upgrade

@@ -23,8 +23,9 @@ class Batcher(Generic[Item]):
     are kept while `flush` fails. Beyond `most_waiting`, the oldest are dropped and counted in `dropped`.
     """
 
-    def __init__(self, flush: Callable[[list[Item]], Awaitable[None]], *, delay_s: float, most_at_once: int,
-                 most_waiting: int) -> None:
+    def __init__(
+        self, flush: Callable[[list[Item]], Awaitable[None]], *, delay_s: float, most_at_once: int, most_waiting: int
+    ) -> None:
         self._flush, self.delay_s = flush, delay_s
         self._most_at_once, self._most_waiting = most_at_once, most_waiting
         self._items: list[Item] = []
@@ -79,6 +80,10 @@ class Batcher(Generic[Item]):
                 self._items[:0] = batch
                 self._due = trio.current_time() + self.delay_s
                 self._wake.set()
-                log.warning("%d records could not be committed yet: %s", len(self._items), error,
-                            extra=fields(count=len(self._items)))
+                log.warning(
+                    "%d records could not be committed yet: %s",
+                    len(self._items),
+                    error,
+                    extra=fields(count=len(self._items)),
+                )
                 return

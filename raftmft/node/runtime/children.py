@@ -28,8 +28,16 @@ from raftmft.child import fork_server, link
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 
-INHERITED = ("PATH", "LANG", "TMPDIR", "SQLITE_TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR", "OPENSSL_CONF",
-             "LD_LIBRARY_PATH")
+INHERITED = (
+    "PATH",
+    "LANG",
+    "TMPDIR",
+    "SQLITE_TMPDIR",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "OPENSSL_CONF",
+    "LD_LIBRARY_PATH",
+)
 """No other variables are passed on, so that no library finds credentials or a proxy there."""
 MAX_MESSAGE_BYTES = 64 << 20
 MAX_FORK_MESSAGE_BYTES = 16 << 20
@@ -52,8 +60,14 @@ class Child(trio.abc.AsyncResource):
     One task at a time may send, and one may receive. After either has been cancelled, the child can only be closed.
     """
 
-    def __init__(self, name: str, stream: socket.socket, tether: io.FileIO, kill: Callable[[], Awaitable[None]],
-                 max_message_bytes: int) -> None:
+    def __init__(
+        self,
+        name: str,
+        stream: socket.socket,
+        tether: io.FileIO,
+        kill: Callable[[], Awaitable[None]],
+        max_message_bytes: int,
+    ) -> None:
         self._name, self._kill, self._max_message_bytes = name, kill, max_message_bytes
         self._stream, self._tether = trio.SocketStream(trio.socket.from_stdlib_socket(stream)), tether
         self.answers: Mapping[str, Callable[..., Awaitable[Any]]] = {}
@@ -76,12 +90,14 @@ class Child(trio.abc.AsyncResource):
     async def _receive(self) -> list[Any]:
         try:
             (length,) = link.LENGTH.unpack(await self._exactly(link.LENGTH.size))
-            if length <= self._max_message_bytes and isinstance(message := link.decode(await self._exactly(length)),
-                                                                list):
+            if length <= self._max_message_bytes and isinstance(
+                message := link.decode(await self._exactly(length)), list
+            ):
                 return message
         except (EOFError, OSError):
-            raise ChildFailed(f"the {self._name} process ended unexpectedly; see the node's standard error and the "
-                              "system log") from None
+            raise ChildFailed(
+                f"the {self._name} process ended unexpectedly; see the node's standard error and the system log"
+            ) from None
         except ValueError:
             pass
         raise ChildFailed(f"internal error: the {self._name} process sent an invalid message of {length} bytes")
@@ -123,8 +139,9 @@ async def spawn(name: str, module: str, variables: Mapping[str, str] | None = No
     return Child(name, stream, tether, partial(_kill, process), MAX_MESSAGE_BYTES)
 
 
-async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Sequence[socket.socket] = (), *,
-               mount: str = "") -> Child:
+async def fork(
+    name: str, module: str, preload: Sequence[str] = (), sockets: Sequence[socket.socket] = (), *, mount: str = ""
+) -> Child:
     """Runs a module's `main` in a fork of the fork server, which is started if necessary. Raises ChildFailed.
 
     `preload` names the modules that the child would otherwise import each time. It gets copies of the `sockets`.
@@ -175,8 +192,9 @@ class _ForkServer:
         rights = array.array("i", [one.fileno() for one in files]).tobytes()
         async with self._lock:
             if self._running is None:
-                started, packets = await _open([fork_server.__name__, str(self._max_idle_s)], socket.SOCK_SEQPACKET,
-                                               {"LANG": "C.UTF-8"})
+                started, packets = await _open(
+                    [fork_server.__name__, str(self._max_idle_s)], socket.SOCK_SEQPACKET, {"LANG": "C.UTF-8"}
+                )
                 self._running = started, trio.socket.from_stdlib_socket(packets)
                 trio.lowlevel.spawn_system_task(self._reap, *self._running)
             process, requests = self._running
@@ -221,22 +239,32 @@ class _ForkServer:
 _SERVER = trio.lowlevel.RunVar[_ForkServer | None]("fork server", None)
 
 
-async def _open(arguments: Sequence[str], kind: socket.SocketKind, variables: Mapping[str, str],
-                inherited: Sequence[int] = ()) -> tuple[trio.Process, socket.socket]:
+async def _open(
+    arguments: Sequence[str], kind: socket.SocketKind, variables: Mapping[str, str], inherited: Sequence[int] = ()
+) -> tuple[trio.Process, socket.socket]:
     """Returns a new process, and the other end of its standard input. Raises OSError."""
     # asyncssh needs the local user's name, and a container may have none.
     environment = {name: os.environ[name] for name in INHERITED if name in os.environ} | {
-        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft", **variables}
+        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
+        "USER": "raftmft",
+        **variables,
+    }
     with ExitStack() as ours, ExitStack() as theirs:
         here, there = _pair(ours, theirs, kind)
-        process = await trio.lowlevel.open_process(python_command("-W", "ignore", "-m", *arguments), pass_fds=inherited,
-                                                   stdin=there.fileno(), stdout=subprocess.DEVNULL, env=environment)
+        process = await trio.lowlevel.open_process(
+            python_command("-W", "ignore", "-m", *arguments),
+            pass_fds=inherited,
+            stdin=there.fileno(),
+            stdout=subprocess.DEVNULL,
+            env=environment,
+        )
         ours.pop_all()
     return process, here
 
 
-def _pair(ours: ExitStack, theirs: ExitStack,
-          kind: socket.SocketKind = socket.SOCK_STREAM) -> tuple[socket.socket, socket.socket]:
+def _pair(
+    ours: ExitStack, theirs: ExitStack, kind: socket.SocketKind = socket.SOCK_STREAM
+) -> tuple[socket.socket, socket.socket]:
     here, there = socket.socketpair(type=kind)
     return ours.enter_context(here), theirs.enter_context(there)
 

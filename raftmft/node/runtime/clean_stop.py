@@ -1,6 +1,6 @@
 """The *stamp* of a clean stop, which lets the next start trust the state file without reading it (node/DESIGN.md).
 
-    state/stamp = MAGIC, the checkpoint's root hash (32), the state file's inode, size, mtime and ctime as text
+state/stamp = MAGIC, the checkpoint's root hash (32), the state file's inode, size, mtime and ctime as text
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ def is_untouched(data_dir: DataDir, checkpoint: Checkpoint) -> bool:
     if content_of(data_dir.state_stamp) != MAGIC + checkpoint.root + _identity(data_dir.state):
         return False
     with opened(data_dir.state) as live:
-        return all(checkpoint.matches(block, checkpoint.read(live, block))
-                   for block in blocks_in(min(state_file.CHECKED_BYTES, checkpoint.size_bytes)))
+        return all(
+            checkpoint.matches(block, checkpoint.read(live, block))
+            for block in blocks_in(min(state_file.CHECKED_BYTES, checkpoint.size_bytes))
+        )
 
 
 def matches_stamp(data_dir: DataDir) -> bool:

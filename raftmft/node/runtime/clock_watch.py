@@ -26,8 +26,10 @@ def setback_warning(machine: Machine) -> str:
     """Returns one line while the access time is before the state's time, and otherwise ""."""
     if not (lead_ms := machine.now_ms - machine.access_ms):
         return ""
-    return (f"the clocks were set back, so accounts and keys that expired in the last {age_text(lead_ms // 1000)} of "
-            "the recorded time are valid again")
+    return (
+        f"the clocks were set back, so accounts and keys that expired in the last {age_text(lead_ms // 1000)} of "
+        "the recorded time are valid again"
+    )
 
 
 async def watch_clocks(machine: Machine, epoch: Epoch, clock_ms: Callable[[], int]) -> None:

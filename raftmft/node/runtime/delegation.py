@@ -28,14 +28,16 @@ class Delegated:
     The next member tries if it raises a Failed that `is_local` or `unavailable`.
     """
 
-    def __init__(self, failover: Failover, node: JobNode, operation: str,
-                 answer: Callable[[dict[str, Any]], Awaitable[Any]]) -> None:
+    def __init__(
+        self, failover: Failover, node: JobNode, operation: str, answer: Callable[[dict[str, Any]], Awaitable[Any]]
+    ) -> None:
         self._failover, self._node, self._answer = failover, node, answer
         self._request = MemberRequest(node.me, node.links, operation, contained(self._asked))
         self._places = trio.Semaphore(MAX_DELEGATED)
 
-    async def run(self, service: Service, args: dict[str, Any], limit_s: float,
-                  here: Callable[[], Awaitable[Any]] | None = None) -> Any:
+    async def run(
+        self, service: Service, args: dict[str, Any], limit_s: float, here: Callable[[], Awaitable[Any]] | None = None
+    ) -> Any:
         """Returns the first result, or raises the first Failed. It waits for other members only during `limit_s`.
 
         `here` replaces `answer` on this member.
@@ -78,8 +80,9 @@ class Delegated:
         """Returns {} if the member has not made the request, or has not answered."""
         with trio.move_on_at(deadline):
             async with self._places:
-                match await self._request.ask(member, {"service": list(service), "args": args},
-                                              max(0, deadline - trio.current_time())):
+                match await self._request.ask(
+                    member, {"service": list(service), "args": args}, max(0, deadline - trio.current_time())
+                ):
                     case {"error": str(text), "is_local": bool(is_local), "retry_after_s": float(retry_after_s)}:
                         raise Failed(text, is_local=is_local, retry_after_s=retry_after_s)
                     case {"result": result}:
@@ -91,8 +94,11 @@ class Delegated:
         try:
             return {"result": await self.run_here(Service(*request["service"]), partial(self._answer, request["args"]))}
         except Failed as failure:
-            return {"error": str(failure).encode(errors="replace").decode(), "is_local": _may_be_local(failure),
-                    "retry_after_s": float(failure.retry_after_s)}
+            return {
+                "error": str(failure).encode(errors="replace").decode(),
+                "is_local": _may_be_local(failure),
+                "retry_after_s": float(failure.retry_after_s),
+            }
 
 
 def _may_be_local(failure: Failed) -> bool:

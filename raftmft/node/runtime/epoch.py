@@ -50,8 +50,14 @@ NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 class Epoch:
     """Proposes this member's commands under its current epoch."""
 
-    def __init__(self, driver: RaftDriver, member: str, level: Callable[[], int] = lambda: BASELINE,
-                 recorded: Callable[[], int] = lambda: 0, level_due: Callable[[], int] = lambda: 0) -> None:
+    def __init__(
+        self,
+        driver: RaftDriver,
+        member: str,
+        level: Callable[[], int] = lambda: BASELINE,
+        recorded: Callable[[], int] = lambda: 0,
+        level_due: Callable[[], int] = lambda: 0,
+    ) -> None:
         """`level` and `recorded` return the feature level and this member's epoch in the locally applied state.
         `level_due` returns the level that the leader is about to activate, or 0.
         """
@@ -94,7 +100,8 @@ class Epoch:
             try:
                 outcome = await self._driver.propose(
                     Envelope(MemberBoot(self._member, nonce, __version__, levels.CURRENT.newest)),
-                    timeout_s=BOOT_ATTEMPT_S)
+                    timeout_s=BOOT_ATTEMPT_S,
+                )
             except (NotApplied, OutcomeUnknown):
                 await trio.sleep(0.1)  # no leader yet; the nonce makes another attempt harmless
                 continue
@@ -110,8 +117,12 @@ class Epoch:
             self.begun.set()
             self._next_boot.set()
             self._next_boot = trio.Event()
-            log.info("member %s is serving in epoch %d", self._member, self.number,
-                     extra=fields(member=self._member, epoch=self.number, index=outcome.index))
+            log.info(
+                "member %s is serving in epoch %d",
+                self._member,
+                self.number,
+                extra=fields(member=self._member, epoch=self.number, index=outcome.index),
+            )
             return self.number
 
     async def execute(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> Outcome:
@@ -168,8 +179,15 @@ class Epoch:
         oplog.committed(outcome.index)
         return outcome
 
-    def submit(self, command: Command, done: Done, *, timeout_s: float = OPERATION_LIMIT_S,
-               parent: traces.Span | None = None, position: Position | None = None) -> Callable[[], None]:
+    def submit(
+        self,
+        command: Command,
+        done: Done,
+        *,
+        timeout_s: float = OPERATION_LIMIT_S,
+        parent: traces.Span | None = None,
+        position: Position | None = None,
+    ) -> Callable[[], None]:
         """Like `execute`, but calls `done` exactly once with the outcome or the error, possibly before returning.
 
         It does not wait for an epoch, so it is not for logins or for a node that is starting. `done` must not raise.
@@ -225,8 +243,9 @@ class Epoch:
         reply: Reply[int] = Reply()
         await reply.wait(self.read_then(reply.set, timed=timed))
 
-    def read_then(self, done: Callable[[int | RaftmftError], None], *, timed: bool = False,
-                  parent: traces.Span | None = None) -> Callable[[], None]:
+    def read_then(
+        self, done: Callable[[int | RaftmftError], None], *, timed: bool = False, parent: traces.Span | None = None
+    ) -> Callable[[], None]:
         """Like `barrier`, but calls `done` with the index that was reached, or with the error. See `submit`."""
         began_s = time.monotonic()
         span = None if traces.tracer is None else traces.begin("raft read", parent)

@@ -113,12 +113,18 @@ class Failover:
         own, now_ms = self.own(service), node.driver.cluster_time_ms()
         try:
             if own is None or (own.work < work and not rest_ms) or abs(now_ms - own.failed_ms) > REPORT_EVERY_MS:
-                await node.epoch.value(LocalFailureReport(service.name, node.me, _stored(error), service.kind,
-                                                          service.detail, work))
+                await node.epoch.value(
+                    LocalFailureReport(service.name, node.me, _stored(error), service.kind, service.detail, work)
+                )
         except RaftmftError:
             return ""
-        return local_failures.successor(self._failures.of_service(service.name), node.me, self.candidates(), work,
-                                        now_ms - rest_ms if rest_ms else math.inf)
+        return local_failures.successor(
+            self._failures.of_service(service.name),
+            node.me,
+            self.candidates(),
+            work,
+            now_ms - rest_ms if rest_ms else math.inf,
+        )
 
     async def succeeded(self, service: Service) -> None:
         """Records that this member has reached the service, whatever that has answered. Raises nothing."""

@@ -158,8 +158,10 @@ class JobRunner(Generic[ProgressT]):
 
     def tasks(self) -> list[Task]:
         """Returns the task that performs this member's jobs, and the leader's, which moves those of lost members."""
-        return [Task(f"{self._kind.name}-{self._kind.noun}s", self._run),
-                Task(f"{self._kind.name}-takeover", self._take_over, every(TAKEOVER_EVERY_S), leader_only=True)]
+        return [
+            Task(f"{self._kind.name}-{self._kind.noun}s", self._run),
+            Task(f"{self._kind.name}-takeover", self._take_over, every(TAKEOVER_EVERY_S), leader_only=True),
+        ]
 
     async def progress_of(self, member: str, job: int, attempt: int) -> dict[str, Any] | None:
         """Returns the fields of an attempt's progress, or None if its member does not report any."""

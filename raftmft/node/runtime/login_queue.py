@@ -53,6 +53,7 @@ class PendingLogins:
 
     def begin(self, address: str) -> Callable[[], None]:
         """Registers a request, and returns the function to call at its end."""
+
         def end() -> None:
             client.requests -= 1
             if not client.requests:
@@ -95,8 +96,9 @@ class PendingLogins:
 class Stage:
     """One of meters.LOGIN_STAGES. Its clients are parked in `pending`, if that is given."""
 
-    def __init__(self, name: str, queue: FairQueue, pending: PendingLogins | None = None, *,
-                 max_wait_s: float = MAX_WAIT_S) -> None:
+    def __init__(
+        self, name: str, queue: FairQueue, pending: PendingLogins | None = None, *, max_wait_s: float = MAX_WAIT_S
+    ) -> None:
         self.name, self.queue, self.max_wait_s = name, queue, max_wait_s
         self._pending = pending or PendingLogins()
         self._long_waits, self._turned_away = LimitedLog(log, logging.INFO), LimitedLog(log)
@@ -127,9 +129,13 @@ class Stage:
 
     def _count_turned_away(self, address: str) -> None:
         meters.LOGINS_TURNED_AWAY[self.name].inc()
-        self._turned_away.say("the login queue is overloaded, with %d waiting for %s; told %s to try again",
-                              self.queue.waiting, meters.LOGIN_STAGES[self.name], address,
-                              extra=fields(address=address, reason=self.name))
+        self._turned_away.say(
+            "the login queue is overloaded, with %d waiting for %s; told %s to try again",
+            self.queue.waiting,
+            meters.LOGIN_STAGES[self.name],
+            address,
+            extra=fields(address=address, reason=self.name),
+        )
 
     async def _wait(self, woken: trio.Event, address: str) -> None:
         began_s = trio.current_time()
@@ -138,9 +144,13 @@ class Stage:
         waited_s = trio.current_time() - began_s
         meters.LOGIN_WAITS.observe(waited_s)
         if waited_s >= LONG_WAIT_S:
-            self._long_waits.say("a login waited %.0f s for %s; %d are still in the login queue", waited_s,
-                                 meters.LOGIN_STAGES[self.name], self.queue.waiting,
-                                 extra=fields(address=address, reason=self.name))
+            self._long_waits.say(
+                "a login waited %.0f s for %s; %d are still in the login queue",
+                waited_s,
+                meters.LOGIN_STAGES[self.name],
+                self.queue.waiting,
+                extra=fields(address=address, reason=self.name),
+            )
 
 
 class LoginQueue:
@@ -156,8 +166,9 @@ class LoginQueue:
         self.commit = Stage("commit", FairQueue(128, max_waiting=1024))
         self._threads = trio.CapacityLimiter(HASH_THREADS)
 
-    async def hash(self, address: str, work: Callable[..., _Result], *args: object,
-                   on_turn: Callable[[], None] = lambda: None) -> _Result:
+    async def hash(
+        self, address: str, work: Callable[..., _Result], *args: object, on_turn: Callable[[], None] = lambda: None
+    ) -> _Result:
         """Runs a slow hash in a thread at the client's turn, with a lower priority in a rush. Raises Overloaded."""
         async with self.password.turn(address):
             on_turn()
@@ -172,6 +183,7 @@ class LoginQueue:
 
 def _at_lower_priority(work: Callable[..., _Result], *args: object) -> _Result:
     """Uses a thread of its own, because trio reuses its threads, and none can get its priority back."""
+
     def lower() -> None:
         with suppress(OSError):
             os.nice(RUSH_NICENESS)

@@ -24,21 +24,50 @@ from raftmft.wire.worker.message import Message
 log = logging.getLogger("raftmft.operations")
 
 LEVELS = {
-    "fs.open": logging.INFO, "fs.begin": logging.INFO, "fs.publish": logging.INFO, "fs.end": logging.INFO,
-    "fs.mkdir": logging.INFO, "fs.rmdir": logging.INFO, "fs.remove": logging.INFO, "fs.rename": logging.INFO,
-    "fs.setstat": logging.INFO, "fs.symlink": logging.INFO, "fs.link": logging.INFO, "fs.copy": logging.INFO,
-    "auth.password": logging.INFO, "auth.login": logging.INFO, "session.end": logging.INFO,
-    "fs.put": logging.INFO, "fs.register": logging.INFO, "fs.checkpoint": logging.DEBUG,
-    "resumable.create": logging.INFO, "resumable.put": logging.INFO, "resumable.open": logging.INFO,
+    "fs.open": logging.INFO,
+    "fs.begin": logging.INFO,
+    "fs.publish": logging.INFO,
+    "fs.end": logging.INFO,
+    "fs.mkdir": logging.INFO,
+    "fs.rmdir": logging.INFO,
+    "fs.remove": logging.INFO,
+    "fs.rename": logging.INFO,
+    "fs.setstat": logging.INFO,
+    "fs.symlink": logging.INFO,
+    "fs.link": logging.INFO,
+    "fs.copy": logging.INFO,
+    "auth.password": logging.INFO,
+    "auth.login": logging.INFO,
+    "session.end": logging.INFO,
+    "fs.put": logging.INFO,
+    "fs.register": logging.INFO,
+    "fs.checkpoint": logging.DEBUG,
+    "resumable.create": logging.INFO,
+    "resumable.put": logging.INFO,
+    "resumable.open": logging.INFO,
     "resumable.delete": logging.INFO,
-    "fs.remove_if": logging.INFO, "fs.publish_staged": logging.INFO, "fs.publish_inline": logging.INFO,
+    "fs.remove_if": logging.INFO,
+    "fs.publish_staged": logging.INFO,
+    "fs.publish_inline": logging.INFO,
 }
 """The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
-NAMES = {"fs.remove_if": "remove", "fs.publish_staged": "publish", "fs.publish_inline": "publish",
-         "fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
-         "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write",
-         "resumable.create": "create upload", "resumable.put": "upload inline", "resumable.open": "resume upload",
-         "resumable.delete": "delete upload"}
+NAMES = {
+    "fs.remove_if": "remove",
+    "fs.publish_staged": "publish",
+    "fs.publish_inline": "publish",
+    "fs.open": "open",
+    "fs.begin": "open to write",
+    "fs.end": "end upload",
+    "auth.password": "login",
+    "auth.login": "login",
+    "session.end": "logout",
+    "fs.put": "publish",
+    "fs.register": "open to write",
+    "resumable.create": "create upload",
+    "resumable.put": "upload inline",
+    "resumable.open": "resume upload",
+    "resumable.delete": "delete upload",
+}
 MAX_ID_CHARS = 32
 
 
@@ -83,11 +112,24 @@ def write(operation: Operation, operation_id: str, who: tuple[str, str], began_s
     """
     request, error = operation.message, operation.error
     name, level = request.NAME, LEVELS[request.NAME]
-    fields = _fields(request, operation_id, who, operation.value, operation.index,
-                     "ok" if error is None else _outcome(error), (time.monotonic() - began_s) * 1000)
+    fields = _fields(
+        request,
+        operation_id,
+        who,
+        operation.value,
+        operation.index,
+        "ok" if error is None else _outcome(error),
+        (time.monotonic() - began_s) * 1000,
+    )
     record = logging.LogRecord.__new__(logging.LogRecord)
-    record.__dict__ = {**_RECORD, "msg": NAMES[name] if name in NAMES else name.removeprefix("fs."), "fields": fields,
-                       "levelno": level, "levelname": _LEVEL_NAMES[level], "created": time.time()}
+    record.__dict__ = {
+        **_RECORD,
+        "msg": NAMES[name] if name in NAMES else name.removeprefix("fs."),
+        "fields": fields,
+        "levelno": level,
+        "levelname": _LEVEL_NAMES[level],
+        "created": time.time(),
+    }
     log.handle(record)
 
 
@@ -101,8 +143,9 @@ def _outcome(error: Exception) -> str:
     return "failed" if isinstance(error, RaftmftError) else "internal"
 
 
-def _fields(request: Any, operation_id: str, who: tuple[str, str], reply: object, index: int, outcome: str,
-            took_ms: float) -> dict[str, Any]:
+def _fields(
+    request: Any, operation_id: str, who: tuple[str, str], reply: object, index: int, outcome: str, took_ms: float
+) -> dict[str, Any]:
     """Returns the fields of the line. They are read by name from whichever requests and replies have them."""
     has = request.__dataclass_fields__
     path = request.path if "path" in has else request.source if "source" in has else None
@@ -117,7 +160,10 @@ def _fields(request: Any, operation_id: str, who: tuple[str, str], reply: object
         "target": "target" in has and _text(request.target),
         "upload": "upload" in has and request.upload or getattr(reply, "upload", None),
         "reason": "reason" in has and request.reason,
-        "index": index, "outcome": outcome, "ms": round(took_ms, 1)}
+        "index": index,
+        "outcome": outcome,
+        "ms": round(took_ms, 1),
+    }
     return {key: field for key, field in fields.items() if field or key == "ms"}
 
 

@@ -15,8 +15,24 @@ from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.outcome import FINAL_CODES, Outcome
 from raftmft.node.runtime.errors import Rejected
 
-ORDERED = frozenset({c.BeginUpload, c.PutFile, c.PublishStaged, c.PublishInline, c.Publish, ScreenedPublish, c.Mkdir,
-                     c.Rmdir, c.Remove, c.Rename, ScreenedRename, c.SetStat, c.Symlink, c.Link})
+ORDERED = frozenset(
+    {
+        c.BeginUpload,
+        c.PutFile,
+        c.PublishStaged,
+        c.PublishInline,
+        c.Publish,
+        ScreenedPublish,
+        c.Mkdir,
+        c.Rmdir,
+        c.Remove,
+        c.Rename,
+        ScreenedRename,
+        c.SetStat,
+        c.Symlink,
+        c.Link,
+    }
+)
 """The commands that carry out such a request. Any other command of its handler is proposed without a condition."""
 MAX_REMEMBERED = 1024
 """How many requests of a worker can be named as a predecessor. A successor may cross its predecessor's reply."""
@@ -76,8 +92,7 @@ class RequestOrder:
         self._unknown.ended(LookupError())
 
     def add(self, number: int, after: int, start: Callable[[Position], None]) -> None:
-        """Calls `start`, which must not raise, when the request's handler may start. `after` is 0 or its predecessor.
-        """
+        """Calls `start`, which must not raise, when the request's handler may start. `after` is 0 or its predecessor."""
         predecessor = self._positions.get(after, self._unknown) if after else None
         position = self._positions[number] = Position(self._run, predecessor)
         if len(self._positions) > MAX_REMEMBERED:

@@ -42,8 +42,15 @@ def judge(floors: float, before: Shortage) -> Shortage:
 class ReserveKeeper:
     """Watches the disk of the log and the state. It calls `restrict` whenever the result of `of_cluster` changes."""
 
-    def __init__(self, data_dir: DataDir, replica: Replica, checkpointer: Checkpointer, snapshotter: Snapshotter,
-                 of_cluster: Callable[[Shortage], Shortage], restrict: Callable[[Shortage], None]) -> None:
+    def __init__(
+        self,
+        data_dir: DataDir,
+        replica: Replica,
+        checkpointer: Checkpointer,
+        snapshotter: Snapshotter,
+        of_cluster: Callable[[Shortage], Shortage],
+        restrict: Callable[[Shortage], None],
+    ) -> None:
         self._data_dir, self._replica = data_dir, replica
         self._checkpointer, self._snapshotter = checkpointer, snapshotter
         self._of_cluster, self._restrict = of_cluster, restrict
@@ -85,10 +92,12 @@ class ReserveKeeper:
         wal_bytes = _size_of(Path(f"{self._data_dir.state}-wal"))
         owed_bytes = max(0, _size_of(self._data_dir.state) - self._checkpointer.checkpoint.size_bytes)
         self.shortage = judge((free + min(wal_bytes, floor) - owed_bytes) / floor, self.shortage)
-        has_work = (wal_bytes > SMALL_WAL_BYTES
-                    or self._checkpointer.machine.applied > self._checkpointer.checkpoint.index)
-        if has_work and (trio.current_time() >= self._shrunk_at + SHRINK_EVERY_S
-                         or free < self._free_after - floor // 2):
+        has_work = (
+            wal_bytes > SMALL_WAL_BYTES or self._checkpointer.machine.applied > self._checkpointer.checkpoint.index
+        )
+        if has_work and (
+            trio.current_time() >= self._shrunk_at + SHRINK_EVERY_S or free < self._free_after - floor // 2
+        ):
             self._shrink_due.set()
 
     def _follow_cluster(self) -> None:

@@ -144,7 +144,7 @@ def rewound(schedule: str, mark_ms: int, now_ms: int) -> int:
 def _run(schedule: str, moment_ms: int, *, back: bool) -> int:
     try:
         if is_interval(schedule):
-            interval_ms = 1000 * duration_of(schedule[len(_EVERY):].strip())
+            interval_ms = 1000 * duration_of(schedule[len(_EVERY) :].strip())
             return (moment_ms // interval_ms + (not back)) * interval_ms
         expression, zone = split_zone(schedule)
         is_fixed = not any(field.startswith("*") for field in expression.split()[-5:-3])
@@ -173,5 +173,6 @@ def _zones() -> dict[str, str]:
 
 
 def _invalid(schedule: str) -> ValueError:
-    return ValueError(f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or "
-                      "'30 6 * * mon-fri Europe/Berlin'")
+    return ValueError(
+        f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or '30 6 * * mon-fri Europe/Berlin'"
+    )

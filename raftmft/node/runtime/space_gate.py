@@ -8,9 +8,30 @@ from raftmft.coordination.shortage import Shortage
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code, Rejection
 
-REFUSED = (c.OpenRead, c.OpenChecksum, c.BeginUpload, c.PutFile, c.RegisterUpload, c.ResumableCreate, c.ResumablePut,
-           c.ResumableOpen, c.Mkdir, c.Rename, c.SetStat, c.Symlink, c.Link, c.CopyData, c.CopyKept, c.VisitorLogin,
-           c.ShareLinkCreate, c.ShareLinkDownload, c.PublishStaged, c.PublishInline, c.DraftCreate, c.As2Receive)
+REFUSED = (
+    c.OpenRead,
+    c.OpenChecksum,
+    c.BeginUpload,
+    c.PutFile,
+    c.RegisterUpload,
+    c.ResumableCreate,
+    c.ResumablePut,
+    c.ResumableOpen,
+    c.Mkdir,
+    c.Rename,
+    c.SetStat,
+    c.Symlink,
+    c.Link,
+    c.CopyData,
+    c.CopyKept,
+    c.VisitorLogin,
+    c.ShareLinkCreate,
+    c.ShareLinkDownload,
+    c.PublishStaged,
+    c.PublishInline,
+    c.DraftCreate,
+    c.As2Receive,
+)
 """The commands that begin something which frees no space. Those that end or record something are never refused."""
 NO_SPACE = Rejection(Code.LIMIT, "No space left on this server, even for its audit log; delete files, then try again")
 TOO_FREQUENT = Rejection(Code.LIMIT, "No space left on this server, so logins are limited; try again in a minute")

@@ -134,8 +134,9 @@ def open_state(data_dir: DataDir) -> ReplicatedState:
     return state
 
 
-def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder, *,
-                  verifies_all: bool = False) -> Checkpoint:
+def prepare_state(
+    data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder, *, verifies_all: bool = False
+) -> Checkpoint:
     """Makes the state file and its checkpoint equal. It can be interrupted at any point.
 
     The source is the state of a clean stop, the checkpoint, a snapshot file or an empty state, in this order. Raises
@@ -166,8 +167,10 @@ def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder
         return restored
     elif not _restore_newest(path, journal, snapshots):
         if journal.base_index > 0:
-            raise PromisesLost(f"{journal.path} begins after entry {journal.base_index}, but the state's checkpoint is "
-                               "lost or damaged, and no intact snapshot covers the gap")
+            raise PromisesLost(
+                f"{journal.path} begins after entry {journal.base_index}, but the state's checkpoint is "
+                "lost or damaged, and no intact snapshot covers the gap"
+            )
         discard(path)
         database.open_state(path).close()
     checkpoint.forget_changes()
@@ -185,15 +188,21 @@ def _restore_checkpoint(data_dir: DataDir, journal: Journal) -> Checkpoint | Non
         if data_dir.started_mark.exists():  # A new or restored member starts without the file.
             log.warning("%s is missing; rebuilding the state from the journal", path)
     elif data_dir.was_clean():
-        log.error("%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
-                  "is too large", path, set_aside(data_dir.damaged, path), extra=fields(file=path))
+        log.error(
+            "%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
+            "is too large",
+            path,
+            set_aside(data_dir.damaged, path),
+            extra=fields(file=path),
+        )
     else:
         log.warning("the last stop was not clean; rebuilding the state from the journal")
     data_dir.take_clean_mark()
     checkpoint = roll_back(path, data_dir.checkpoint, journal.base_index)
     if checkpoint is not None:
-        log.info("restored the state from the checkpoint at index %d", checkpoint.index,
-                 extra=fields(index=checkpoint.index))
+        log.info(
+            "restored the state from the checkpoint at index %d", checkpoint.index, extra=fields(index=checkpoint.index)
+        )
     return checkpoint
 
 
@@ -219,8 +228,9 @@ def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> b
             log.error("a snapshot cannot be used; trying the previous one: %s", damage)
             damaged.append(snapshot)
         else:
-            log.info("restored the state from the snapshot at index %d", snapshot.index,
-                     extra=fields(index=snapshot.index))
+            log.info(
+                "restored the state from the snapshot at index %d", snapshot.index, extra=fields(index=snapshot.index)
+            )
             for other in damaged:
                 set_aside(Path(path).parents[1] / DAMAGED, Path(snapshots.name(other)))
                 snapshots.drop(other)
@@ -228,8 +238,9 @@ def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> b
     return False
 
 
-def close_state(state: ReplicatedState, data_dir: DataDir, saved: Checkpoint | None = None, *,
-                journal_is_whole: bool = True) -> None:
+def close_state(
+    state: ReplicatedState, data_dir: DataDir, saved: Checkpoint | None = None, *, journal_is_whole: bool = True
+) -> None:
     """Closes the state and marks the stop as clean, so that the next start need not replay the journal.
 
     `saved` is the result of `Checkpointer.finish`. Without it, the whole file is hashed.

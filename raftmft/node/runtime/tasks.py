@@ -128,8 +128,10 @@ def contain(error: Exception, subject: str, index: int | None = None) -> str:
     if isinstance(first := causes[0], RaftmftError):
         text = str(first)
     else:
-        places = [f" at {'/'.join(PurePath(frame.filename).parts[-2:])}:{frame.lineno}"
-                  for frame in traceback.extract_tb(first.__traceback__, -1)]
+        places = [
+            f" at {'/'.join(PurePath(frame.filename).parts[-2:])}:{frame.lineno}"
+            for frame in traceback.extract_tb(first.__traceback__, -1)
+        ]
         text = f"internal error ({type(first).__name__}{''.join(places)}); see the member's log"
     if (reporter := _CURRENT.get()) is not None:
         reporter.record.failures += 1

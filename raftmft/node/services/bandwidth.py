@@ -98,8 +98,9 @@ class Bandwidth:
     COMMANDS = frozenset(c.COMMANDS.values()) - c.FILE_COMMANDS - {c.NoOp}
     """The commands that may change a limit, or the sessions to which it applies."""
 
-    def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, rates: Rates,
-                 workers: Callable[[], Iterable[Worker]]) -> None:
+    def __init__(
+        self, me: str, links: PeerLinks, driver: RaftDriver, rates: Rates, workers: Callable[[], Iterable[Worker]]
+    ) -> None:
         self._me, self._links, self._driver, self._rates, self._workers = me, links, driver, rates, workers
         self._lessor = Lessor(driver, rates, self._lease_to)
         self._changed = trio.Event()

@@ -64,11 +64,21 @@ class Dispatch:
     `others` are further objects with `@handles` methods.
     """
 
-    def __init__(self, epoch: Epoch, logins: Logins, logouts: Logouts, files: Files, chunks: Chunks,
-                 bandwidth: Bandwidth, greeting: Callable[[Worker], Greeting],
-                 settled: Callable[[], Awaitable[None]], local_opens: LocalOpens | None = None,
-                 inline_uploads: InlineUploads | None = None, failures: Failures | None = None,
-                 others: Sequence[object] = ()) -> None:
+    def __init__(
+        self,
+        epoch: Epoch,
+        logins: Logins,
+        logouts: Logouts,
+        files: Files,
+        chunks: Chunks,
+        bandwidth: Bandwidth,
+        greeting: Callable[[Worker], Greeting],
+        settled: Callable[[], Awaitable[None]],
+        local_opens: LocalOpens | None = None,
+        inline_uploads: InlineUploads | None = None,
+        failures: Failures | None = None,
+        others: Sequence[object] = (),
+    ) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
@@ -137,8 +147,9 @@ class Dispatch:
     @handles
     async def _password(self, worker: Worker, request: LogInByPassword) -> LoggedIn:
         user = self._logins.known_as(request.user)
-        value = await self._logins.password(user, request.password, request.address, request.new_password,
-                                            request.client)
+        value = await self._logins.password(
+            user, request.password, request.address, request.new_password, request.client
+        )
         return self._entered(worker, user, value, request)
 
     @handles
@@ -153,8 +164,15 @@ class Dispatch:
     async def _login(self, worker: Worker, request: LogIn) -> LoggedIn:
         user, proof = self._logins.known_as(request.user), request.proof
         value = await self._logins.login(
-            user, request.address, proof.method, proof.credential, proof.key, proof.code, proof.new_password,
-            request.client)
+            user,
+            request.address,
+            proof.method,
+            proof.credential,
+            proof.key,
+            proof.code,
+            proof.new_password,
+            request.client,
+        )
         return self._entered(worker, user, value, request)
 
     @handles
@@ -190,7 +208,11 @@ class Dispatch:
         try:
             await self._logouts.commit(session)
         except RaftmftError as error:
-            log.info("could not commit the end of session %d (%s); this node will try again", session, error,
-                     extra=fields(**about))
+            log.info(
+                "could not commit the end of session %d (%s); this node will try again",
+                session,
+                error,
+                extra=fields(**about),
+            )
             return False
         return True

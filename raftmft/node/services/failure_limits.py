@@ -61,11 +61,16 @@ class Failed:
         is_same_user = self.user == other.user
         is_same_path = is_same_user and self.path == other.path
         return replace(
-            self, times=self.times + 1, upload=0, user=self.user if is_same_user else None,
+            self,
+            times=self.times + 1,
+            upload=0,
+            user=self.user if is_same_user else None,
             detail=self.detail if is_same_path and self.detail == other.detail else VARIOUS,
             address=self.address if self.address == other.address else None,
             session=self.session if self.session == other.session else None,
-            path=self.path if is_same_path else None, size=self.size if self.size == other.size else None)
+            path=self.path if is_same_path else None,
+            size=self.size if self.size == other.size else None,
+        )
 
 
 class _Bucket:
@@ -120,8 +125,11 @@ class FailureLimiter:
             self.ready.append(failed)
             return
         choices: list[tuple[Hashable, list[_Bucket], _Session | None]] = [
-            (exact, buckets, session), ((*cause, failed.session), buckets[1:], session),
-            ((*cause, failed.user), buckets[2:], None), (cause, [], None)]
+            (exact, buckets, session),
+            ((*cause, failed.session), buckets[1:], session),
+            ((*cause, failed.user), buckets[2:], None),
+            (cause, [], None),
+        ]
         for key, payers, owner in choices:
             if (count := self._counts.get(key)) is not None:
                 count.failed = count.failed.plus(failed)

@@ -59,7 +59,8 @@ class Failures:
         self._committing, self._wake = trio.Lock(), trio.Event()
         self._is_failing = False
         self._lacking: Batcher[tuple[str, str, int]] = Batcher(
-            self._commit_lacking, delay_s=0, most_at_once=AT_ONCE, most_waiting=MAX_WAITING)
+            self._commit_lacking, delay_s=0, most_at_once=AT_ONCE, most_waiting=MAX_WAITING
+        )
 
     @handles
     def _report(self, worker: Worker, report: OperationFailed) -> None:
@@ -78,10 +79,20 @@ class Failures:
                 self._lacking.add((user, text, self._machine.applied))
         detail = f"{report.operation}: {report.detail}" if kind == OPERATION_FAILED else report.detail
         size = None if report.size is None else min(max(0, report.size), MAX_SIZE)
-        self._limiter.add(Failed(
-            kind, report.reason, clipped(detail, MAX_DETAIL_CHARS), user, worker.addresses[report.session],
-            report.session, self._resolved(user, path, follow=kind != OPERATION_FAILED), size,
-            min(max(0, report.upload), MAX_SIZE)), trio.current_time())
+        self._limiter.add(
+            Failed(
+                kind,
+                report.reason,
+                clipped(detail, MAX_DETAIL_CHARS),
+                user,
+                worker.addresses[report.session],
+                report.session,
+                self._resolved(user, path, follow=kind != OPERATION_FAILED),
+                size,
+                min(max(0, report.upload), MAX_SIZE),
+            ),
+            trio.current_time(),
+        )
         self._wake.set()
 
     @handles
@@ -145,13 +156,19 @@ class Failures:
                         raise RaftmftError(rejection.text)
                 except RaftmftError as error:
                     if not self._is_failing:
-                        log.warning("audit records of failed operations cannot be committed yet: %s", error,
-                                    extra=fields(count=len(self._batch.failures) + len(self._limiter.ready)))
+                        log.warning(
+                            "audit records of failed operations cannot be committed yet: %s",
+                            error,
+                            extra=fields(count=len(self._batch.failures) + len(self._limiter.ready)),
+                        )
                     self._is_failing = True
                     return
                 if rejection is not None:
-                    log.error("audit records of failed operations were rejected (%s); please report this",
-                              rejection.text, extra=fields(count=len(self._batch.failures)))
+                    log.error(
+                        "audit records of failed operations were rejected (%s); please report this",
+                        rejection.text,
+                        extra=fields(count=len(self._batch.failures)),
+                    )
                 self._batch, self._is_failing = None, False
 
     def _next_batch(self) -> RecordFailures:
@@ -168,8 +185,19 @@ class Failures:
             path = path_text(failed.path)
             if (profile := self._machine.profiles.get(failed.user)) is not None:
                 label = profile.view.label(failed.path)
-        return FailedOperation(failed.kind, failed.reason, failed.detail, failed.times, failed.user, failed.address,
-                               failed.session, path, label, failed.size, failed.upload)
+        return FailedOperation(
+            failed.kind,
+            failed.reason,
+            failed.detail,
+            failed.times,
+            failed.user,
+            failed.address,
+            failed.session,
+            path,
+            label,
+            failed.size,
+            failed.upload,
+        )
 
     def _resolved(self, user: str, path: Path, *, follow: bool) -> Path:
         """Returns the path with its links resolved, as in other records, or as it is if it leads nowhere."""

@@ -55,8 +55,14 @@ _Value = TypeVar("_Value")
 class Files:
     """Serves the fs.* and read.end requests of all workers."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, read_service: Reads,
-                 inspection_runner: Inspector | None = None) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        chunks: Chunks,
+        read_service: Reads,
+        inspection_runner: Inspector | None = None,
+    ) -> None:
         """Without an `inspection_runner`, uploads that a rule wants inspected are refused."""
         self._inspection_runner = inspection_runner
         self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service
@@ -64,10 +70,15 @@ class Files:
         self._digests = Digests()
         machine = state.machine
         self._answers = answers.Answers(
-            machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones,
-            machine.share_links.visitors.principal_of)
+            machine.namespace,
+            machine.uploads,
+            machine.inspection.pending,
+            machine.tombstones,
+            machine.share_links.visitors.principal_of,
+        )
         self._released: Batcher[c.EndUpload] = Batcher(
-            self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
+            self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED
+        )
         state.subscribe(self._takeovers.applied, REVOKING)
 
     async def run(self) -> None:
@@ -91,8 +102,17 @@ class Files:
         if self._state.machine.settings.level < RELEASE_0_4:
             return False
         old = request.overwritten
-        await self._epoch.value(c.NoteOverwrite(own_session(worker, request.session), old.parent, old.name, old.file,
-                                                old.version, request.hides_size, request.fingerprint))
+        await self._epoch.value(
+            c.NoteOverwrite(
+                own_session(worker, request.session),
+                old.parent,
+                old.name,
+                old.file,
+                old.version,
+                request.hides_size,
+                request.fingerprint,
+            )
+        )
         return True
 
     @handles
@@ -124,13 +144,21 @@ class Files:
         def opened(value: dict[str, Any]) -> None:
             file, version, content = value["file"], value["version"], answers.content_of(value)
             in_use.opened(session, value["open"], file, version, content)
-            reply.send(answers.opened(value["open"], value, content, self._chunks.locate(content.id_list()),
-                                      self._digests.known(file, version)))
+            reply.send(
+                answers.opened(
+                    value["open"],
+                    value,
+                    content,
+                    self._chunks.locate(content.id_list()),
+                    self._digests.known(file, version),
+                )
+            )
 
         def rejected(refusal: Rejected) -> None:
             allowed = (Code.NOT_FOUND, Code.PERMISSION) if request.checksum else (Code.NOT_FOUND,)
             if refusal.code not in allowed or not self._state.machine.senders.may_checksum(
-                    _user(worker, session), path, now_ms()):
+                _user(worker, session), path, now_ms()
+            ):
                 raise refusal
             reply.after_commit(self._epoch, OpenChecksum(session, path), opened)
 
@@ -169,27 +197,45 @@ class Files:
         if self._inspection_runner:
             await self._inspection_runner.settled(_user(worker, request.session), request.path)
         with self._chunks.in_use.asking():
-            value = await self._epoch.value(c.BeginUpload(
-                own_session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
-                exclusive=request.exclusive, append=request.append, mode=answers.mode_of_new(request.mode)))
+            value = await self._epoch.value(
+                c.BeginUpload(
+                    own_session(worker, request.session),
+                    request.path,
+                    create=request.create,
+                    truncate=request.truncate,
+                    exclusive=request.exclusive,
+                    append=request.append,
+                    mode=answers.mode_of_new(request.mode),
+                )
+            )
             content = answers.content_of(value)
             is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
         base = uploads.Base(value["version"], content, self._chunks.locate(content.id_list()))
         return uploads.Begun(
-            value["upload"], value["file"], value["mode"], base, mtime=value.get("mtime"),
-            max_size=value.get("most", 0), taken_size=value.get("taken_size", 0),
+            value["upload"],
+            value["file"],
+            value["mode"],
+            base,
+            mtime=value.get("mtime"),
+            max_size=value.get("most", 0),
+            taken_size=value.get("taken_size", 0),
             overwritten=uploads.Overwritten(value["parent"], value["name"], value["file"], value["version"])
-            if "name" in value else None, overwrite=Overwrite(*value["overwrite"]) if value.get("overwrite") else None,
+            if "name" in value
+            else None,
+            overwrite=Overwrite(*value["overwrite"]) if value.get("overwrite") else None,
             has_quota=self._state.machine.reservations.is_required(value["upload"]),
-            reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"),
-            may_publish_inline=request.truncate and self._state.machine.inline_uploads.may_put_live(
-                request.session, request.path, value["file"]))
+            reports_close=bool(value.get("told_at_close")),
+            fixed_size=value.get("fixed_size"),
+            may_publish_inline=request.truncate
+            and self._state.machine.inline_uploads.may_put_live(request.session, request.path, value["file"]),
+        )
 
     @handles
     def _reserve(self, worker: Worker, request: uploads.ReserveSpace, reply: Responder[int]) -> None:
-        command = c.ReserveSpace(own_session(worker, request.session), request.upload, request.size, request.unchanged,
-                                 request.is_announced)
+        command = c.ReserveSpace(
+            own_session(worker, request.session), request.upload, request.size, request.unchanged, request.is_announced
+        )
         reply.after_commit(self._epoch, command, lambda value: reply.send(value["allowed"]))
 
     @handles
@@ -202,7 +248,8 @@ class Files:
         manifest = _valid(request.content, is_checkpoint=True)
         upload, session = request.upload, own_session(worker, request.session)
         await self._under_one_placement(
-            upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True)
+            upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True
+        )
 
     @handles
     async def _publish(self, worker: Worker, request: uploads.Publish) -> uploads.Published | None:
@@ -212,27 +259,51 @@ class Files:
         stored = self._chunks.in_use.stored(upload)
         value = await self._publish_inspected(
             c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on),
-            request)
+            request,
+        )
         if not request.goes_on:
             self._chunks.end(upload)
             return uploads.Published(value["file"], value["version"], 0, value["mtime"]) if "file" in value else None
         self._chunks.in_use.goes_on(upload, manifest, stored)
         return uploads.Published(
-            value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
+            value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close"))
+        )
 
-    async def _publish_inspected(self, plain: c.Publish, request: uploads.Publish,
-                                 attempts: int = MAX_INSPECTIONS) -> Any:
+    async def _publish_inspected(
+        self, plain: c.Publish, request: uploads.Publish, attempts: int = MAX_INSPECTIONS
+    ) -> Any:
         command: c.Publish | ScreenedPublish | c.ConditionalPublish = plain
         if self._inspection_runner and (case := self._state.machine.inspection.case_of_publish(plain)):
-            command = ScreenedPublish(plain.session, plain.upload, plain.manifest, 0, plain.digest, plain.attrs,
-                                      plain.base, plain.goes_on, await self._inspection_runner.verdict(case))
+            command = ScreenedPublish(
+                plain.session,
+                plain.upload,
+                plain.manifest,
+                0,
+                plain.digest,
+                plain.attrs,
+                plain.base,
+                plain.goes_on,
+                await self._inspection_runner.verdict(case),
+            )
         if request.condition is not None:
             verdict = command.verdict if isinstance(command, ScreenedPublish) else None
-            command = c.ConditionalPublish(plain.session, plain.upload, plain.manifest, 0, plain.digest, plain.attrs,
-                                           verdict, request.path, request.condition)
+            command = c.ConditionalPublish(
+                plain.session,
+                plain.upload,
+                plain.manifest,
+                0,
+                plain.digest,
+                plain.attrs,
+                verdict,
+                request.path,
+                request.condition,
+            )
         try:
-            return _unless_refused(await self._under_one_placement(
-                plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)))
+            return _unless_refused(
+                await self._under_one_placement(
+                    plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)
+                )
+            )
         except Rejected as refusal:
             if refusal.code != Code.UNINSPECTED or attempts == 1:
                 raise
@@ -243,12 +314,22 @@ class Files:
         case = self._state.machine.guards.case_of_rename(plain) if refusal.code == Code.UNINSPECTED else None
         if case is None or self._inspection_runner is None:
             raise refusal
-        _unless_refused(await self._epoch.value(ScreenedRename(
-            plain.session, plain.source, plain.target, plain.replace, case.version,
-            await self._inspection_runner.verdict(case))))
+        _unless_refused(
+            await self._epoch.value(
+                ScreenedRename(
+                    plain.session,
+                    plain.source,
+                    plain.target,
+                    plain.replace,
+                    case.version,
+                    await self._inspection_runner.verdict(case),
+                )
+            )
+        )
 
-    async def _under_one_placement(self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *,
-                                   is_prefix: bool = False) -> Any:
+    async def _under_one_placement(
+        self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *, is_prefix: bool = False
+    ) -> Any:
         """Proposes `command(placement)` once all chunks of `manifest` are stored as that placement epoch requires.
 
         It retries if the membership has changed meanwhile, since a command refused for that reason has no effect.
@@ -288,7 +369,8 @@ class Files:
     @handles
     def _mkdir(self, worker: Worker, request: names.MakeDirectory, reply: Responder[None]) -> None:
         reply.after_commit(
-            self._epoch, c.Mkdir(own_session(worker, request.session), request.path, answers.mode_of_new(request.mode)))
+            self._epoch, c.Mkdir(own_session(worker, request.session), request.path, answers.mode_of_new(request.mode))
+        )
 
     @handles
     def _rmdir(self, worker: Worker, request: names.RemoveDirectory, reply: Responder[None]) -> None:
@@ -296,14 +378,18 @@ class Files:
 
     @handles
     def _remove(self, worker: Worker, request: names.Remove, reply: Responder[list[int]]) -> None:
-        reply.after_commit(self._epoch, c.Remove(own_session(worker, request.session), request.path),
-                           lambda value: reply.send(list(value.get("uploads") or ())))
+        reply.after_commit(
+            self._epoch,
+            c.Remove(own_session(worker, request.session), request.path),
+            lambda value: reply.send(list(value.get("uploads") or ())),
+        )
 
     @handles
     def _rename(self, worker: Worker, request: names.Rename, reply: Responder[None]) -> None:
         command = c.Rename(own_session(worker, request.session), request.source, request.target, request.replace)
-        reply.after_commit(self._epoch, command,
-                           rejected=lambda refusal: reply.in_task(self._rename_again, command, refusal))
+        reply.after_commit(
+            self._epoch, command, rejected=lambda refusal: reply.in_task(self._rename_again, command, refusal)
+        )
 
     async def _rename_again(self, command: c.Rename, refusal: Rejected) -> None:
         """Repeats a refused rename if this node can remove the cause. Otherwise raises the refusal."""
@@ -321,7 +407,8 @@ class Files:
     @handles
     def _setstat(self, worker: Worker, request: names.SetAttrs, reply: Responder[None]) -> None:
         command = c.SetStat(
-            own_session(worker, request.session), request.path, request.attrs, request.file, request.follow)
+            own_session(worker, request.session), request.path, request.attrs, request.file, request.follow
+        )
         if request.file:  # the state machine must know what the session has open
             reply.in_task(self._reads.settle, command.session, then=lambda _: reply.after_commit(self._epoch, command))
         else:
@@ -341,8 +428,9 @@ class Files:
         await self._reads.settle(own_session(worker, request.session))
         await self._chunks.require_source(upload, _valid(request.content))
         try:
-            value = await self._epoch.value(c.CopyData(
-                own_session(worker, request.session), upload, request.open, request.content, request.count))
+            value = await self._epoch.value(
+                c.CopyData(own_session(worker, request.session), upload, request.open, request.content, request.count)
+            )
         except BaseException:
             self._chunks.inherits(upload)
             raise

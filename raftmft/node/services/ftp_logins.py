@@ -43,8 +43,10 @@ from raftmft.wire.worker.routing import handles
 log = logging.getLogger(__name__)
 
 INCORRECT = "Login incorrect."
-LACKS_USAGE = (f"{INCORRECT} The client certificate lacks the clientAuth usage. If the name and password are right, "
-               "ask the server's administrator to accept the certificate {}")
+LACKS_USAGE = (
+    f"{INCORRECT} The client certificate lacks the clientAuth usage. If the name and password are right, "
+    "ask the server's administrator to accept the certificate {}"
+)
 """It depends only on the handshake, so it reveals nothing about the user or the password."""
 CHANGE_PASSWORD = "The password must be changed first. Log in by SFTP or to the web client to choose a new one."
 
@@ -75,13 +77,20 @@ class FtpLogins:
             if reason.startswith(NO_USAGE):
                 self._unusable.say(
                     "refused the FTPS login of %s from %s: %s; confirm the fingerprint with the partner, and run: "
-                    "raftmft ftp client-cert accept %s %s", user, request.address, reason, shlex.quote(user),
-                    transport.fingerprint, extra=fields(user=user, address=request.address))
+                    "raftmft ftp client-cert accept %s %s",
+                    user,
+                    request.address,
+                    reason,
+                    shlex.quote(user),
+                    transport.fingerprint,
+                    extra=fields(user=user, address=request.address),
+                )
 
         ftp = OtherProtocol(FTPS, objection, lambda login: _command(login, transport), on_objection)
         try:
-            value = await logins.password(logins.known_as(request.user), request.password, request.address,
-                                          client=request.client, other=ftp)
+            value = await logins.password(
+                logins.known_as(request.user), request.password, request.address, client=request.client, other=ftp
+            )
         except Rejected as refusal:
             if refusal.code == MUST_CHANGE:
                 raise Rejected(MUST_CHANGE, CHANGE_PASSWORD) from None
@@ -91,9 +100,13 @@ class FtpLogins:
             text = LACKS_USAGE.format(request.transport.fingerprint) if request.transport.lacks_usage else INCORRECT
             raise Rejected(Code.PERMISSION, text) from None
         if transport != request.transport:
-            self._ignored.say("ignored the client certificate %s of %s: it lacks the clientAuth usage, and the user "
-                              "needs no certificate", request.transport.fingerprint, value["user"],
-                              extra=fields(user=value["user"], address=request.address))
+            self._ignored.say(
+                "ignored the client certificate %s of %s: it lacks the clientAuth usage, and the user "
+                "needs no certificate",
+                request.transport.fingerprint,
+                value["user"],
+                extra=fields(user=value["user"], address=request.address),
+            )
         worker.ftp_half_open.pop(request.connection, None)
         register_session(worker, self._bandwidth, value["session"], value["user"], request.address)
         return LoggedIn(value["session"], value["uid"], value.get("start", ""))
@@ -135,5 +148,17 @@ class FtpLogins:
 
 def _command(login: Login, transport: FtpTransport) -> FtpLogin:
     method = login.method + ("+certificate" if transport.fingerprint else "" if transport.is_tls else " without TLS")
-    return FtpLogin(login.member, login.epoch, login.user, login.address, method, login.credential, None, login.step,
-                    getattr(login, "client", ""), FTPS, "", *transport)
+    return FtpLogin(
+        login.member,
+        login.epoch,
+        login.user,
+        login.address,
+        method,
+        login.credential,
+        None,
+        login.step,
+        getattr(login, "client", ""),
+        FTPS,
+        "",
+        *transport,
+    )

@@ -39,28 +39,37 @@ class InlineUploads:
     whether some member must not receive content that it could read.
     """
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, can_store: Callable[[], bool],
-                 has_witness: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        chunks: Chunks,
+        can_store: Callable[[], bool],
+        has_witness: Callable[[], bool],
+    ) -> None:
         self._machine, self._epoch, self._chunks = state.machine, epoch, chunks
         self._can_store, self._has_witness = can_store, has_witness
         self._can_store_until_s = 0.0
 
     @handles
-    def _prepare(self, worker: Worker, request: uploads.PrepareUpload,
-                 reply: Responder[uploads.Prepared | None]) -> None:
+    def _prepare(
+        self, worker: Worker, request: uploads.PrepareUpload, reply: Responder[uploads.Prepared | None]
+    ) -> None:
         own_session(worker, request.session)
         if request.looks_ahead or request.follows_barrier:
             self._check_open(request, reply, is_current=request.follows_barrier)
         else:
             reply.after_barrier(self._epoch, partial(self._check_open, request, reply))
 
-    def _check_open(self, request: uploads.PrepareUpload, reply: Responder[uploads.Prepared | None], *,
-                    is_current: bool = True) -> None:
+    def _check_open(
+        self, request: uploads.PrepareUpload, reply: Responder[uploads.Prepared | None], *, is_current: bool = True
+    ) -> None:
         """Answers fs.prepare. An open that needs a command waits for no barrier, because the command checks it again.
 
         A guess from an outdated state costs only time: the reply None is always correct, and every other reply follows
         a barrier or a commit.
         """
+
         def noted(value: dict[str, Any]) -> None:
             reply.send(uploads.Prepared(c.UploadTarget(*value["target"]), value["most"], False) if value else None)
 
@@ -89,7 +98,8 @@ class InlineUploads:
             if value["is_live"]:
                 self._chunks.begin(value["version"], worker, self._machine.settings.placement)
             published = uploads.Published(
-                value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
+                value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close"))
+            )
             has_quota = value["is_live"] and self._machine.reservations.is_required(value["version"])
             reply.send(uploads.Synced(published, value["is_live"], has_quota))
 

@@ -97,8 +97,9 @@ class _LoggedOpen:
 class LocalOpens:
     """Serves the report.* messages. `run` must be running."""
 
-    def __init__(self, state: ReplicatedState, reads: Reads, in_use: InUse, places: PlaceCache,
-                 journals: JournalService) -> None:
+    def __init__(
+        self, state: ReplicatedState, reads: Reads, in_use: InUse, places: PlaceCache, journals: JournalService
+    ) -> None:
         self._state, self._reads, self._in_use, self._places = state, reads, in_use, places
         self._journals = journals
         self._without_pipe: set[Worker] = set()
@@ -125,8 +126,7 @@ class LocalOpens:
 
     async def confirm_all(self) -> None:
         """Takes over every open that has read the state before this call. Raises RaftmftError if a worker is silent."""
-        waits = [(pipe, pipe.confirmed) for pipe in self._pipes.values()
-                 if pipe.worker.sessions and not pipe.is_ended]
+        waits = [(pipe, pipe.confirmed) for pipe in self._pipes.values() if pipe.worker.sessions and not pipe.is_ended]
         for pipe, _ in waits:
             pipe.is_due.set()
         for pipe, confirmed in waits:
@@ -184,8 +184,12 @@ class LocalOpens:
                 await self._places.share(pipe.worker)
                 await pipe.worker.pass_file(handover.ReportPipe(), write_end)
             except (OSError, trio.ClosedResourceError) as error:
-                log.info("worker %d did not take its report pipe, so the node answers its opens: %s",
-                         pipe.worker.number, error, extra=fields(worker=pipe.worker.number))
+                log.info(
+                    "worker %d did not take its report pipe, so the node answers its opens: %s",
+                    pipe.worker.number,
+                    error,
+                    extra=fields(worker=pipe.worker.number),
+                )
             finally:
                 os.close(write_end)
             async with trio.open_nursery() as nursery:
@@ -260,8 +264,11 @@ class LocalOpens:
             pipe.is_due.set()
 
     def _stop(self, pipe: _Pipe, error: Exception) -> None:
-        log.error("stopping a worker that does not report its opens correctly: %s", error,
-                  extra=fields(worker=pipe.worker.number))
+        log.error(
+            "stopping a worker that does not report its opens correctly: %s",
+            error,
+            extra=fields(worker=pipe.worker.number),
+        )
         pipe.is_ended = True
         pipe.worker.process.kill()
 
@@ -276,13 +283,31 @@ class LocalOpens:
             raise ValueError("a time or position is out of range")
         user, address = worker.sessions[session], worker.addresses[session]
         number = pipe.ids[session, report.open] = self._reads.answered(
-            (session, user, address, report.file, report.version, report.resolved, content.size, report.digest,
-             report.at, report.label, report.time_ms), pipe.journal, report.position)
+            (
+                session,
+                user,
+                address,
+                report.file,
+                report.version,
+                report.resolved,
+                content.size,
+                report.digest,
+                report.at,
+                report.label,
+                report.time_ms,
+            ),
+            pipe.journal,
+            report.position,
+        )
         self._in_use.opened(session, number, report.file, report.version, content)
         pipe.reads_from = max(pipe.reads_from, report.at)
         if oplog.is_logged(OpenFile.NAME):
-            oplog.write(_LoggedOpen(OpenFile(session, report.path)), report.operation_id, (user, address),
-                        time.monotonic() - report.took_s)
+            oplog.write(
+                _LoggedOpen(OpenFile(session, report.path)),
+                report.operation_id,
+                (user, address),
+                time.monotonic() - report.took_s,
+            )
 
     def _ended(self, pipe: _Pipe, report: ReadEnded) -> None:
         number = pipe.ids.pop((report.session, report.open), None)

@@ -34,8 +34,15 @@ LOGIN_INCOMPLETE = "login not completed"
 class Logouts:
     """Ends sessions in the replicated state. `workers` returns the workers that are running."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, member: str, files: Files, failures: Failures,
-                 workers: Callable[[], Iterable[Worker]]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        member: str,
+        files: Files,
+        failures: Failures,
+        workers: Callable[[], Iterable[Worker]],
+    ) -> None:
         self._machine, self._epoch, self._member = machine, epoch, member
         self._files, self._failures, self._workers = files, failures, workers
         self._reasons: dict[int, str] = {}
@@ -51,8 +58,9 @@ class Logouts:
         outcome = await self._epoch.execute(Logout(session, reason))
         self._reasons.pop(session, None)
         if outcome.rejection is not None and outcome.rejection.code not in (Code.NO_SESSION, Code.STALE_EPOCH):
-            log.warning("session %d: %s", session, outcome.rejection.text,
-                        extra=fields(session=session, index=outcome.index))
+            log.warning(
+                "session %d: %s", session, outcome.rejection.text, extra=fields(session=session, index=outcome.index)
+            )
 
     async def run(self) -> None:
         """Ends orphans until cancelled."""

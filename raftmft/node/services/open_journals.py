@@ -43,8 +43,17 @@ NAME_BYTES = 16
 class JournalService:
     """The open journals in this node's data directory. `run` must be started once the node has an epoch."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, reads: Reads, data_dir: DataDir,
-                 poller: Poller, *, sync_limit_s: float = SYNC_LIMIT_S) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        member: str,
+        reads: Reads,
+        data_dir: DataDir,
+        poller: Poller,
+        *,
+        sync_limit_s: float = SYNC_LIMIT_S,
+    ) -> None:
         self._state, self._epoch, self._member, self._reads = state, epoch, member, reads
         self.sync_limit_s = sync_limit_s
         self._folder, self._data_dir, self._poller = data_dir.open_journals, data_dir, poller
@@ -77,6 +86,7 @@ class JournalService:
         This is retried after an error, so `use` must not fail once it has written. `retire` removes what a cancellation
         leaves behind.
         """
+
         async def attempt() -> None:
             while not self._state.machine.options.opens_are_journaled:
                 await self._changed.wait()
@@ -91,6 +101,7 @@ class JournalService:
 
         After a cancellation, the next start of the node continues.
         """
+
         async def attempt() -> None:
             async with self._replaying:
                 await self._retire(name)
@@ -140,8 +151,12 @@ class JournalService:
             is_foreign = contents.records and contents.cluster_id != self._state.machine.settings.cluster_id
             problem = "from another cluster" if is_foreign else ""
         if problem:
-            log.error("%s is %s, so some of its downloads may not be in the audit log; moving it to %s", path, problem,
-                      self._data_dir.damaged)
+            log.error(
+                "%s is %s, so some of its downloads may not be in the audit log; moving it to %s",
+                path,
+                problem,
+                self._data_dir.damaged,
+            )
             await trio.to_thread.run_sync(damaged_files.set_aside, self._data_dir.damaged, path)
         else:
             await trio.to_thread.run_sync(path.unlink)

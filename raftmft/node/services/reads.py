@@ -116,7 +116,7 @@ class End(NamedTuple):
     @staticmethod
     def of(report: ReadEnded, number: int) -> End:
         """Returns the end that a worker has reported for the open with this ID. Raises ValueError if it is invalid."""
-        ranges = report.ranges[:downloads.MAX_REPORTED_RANGES]
+        ranges = report.ranges[: downloads.MAX_REPORTED_RANGES]
         counts = sum(ranges, (report.sent, report.size))
         if min(counts) < 0 or max(counts) >= 1 << 63:
             raise ValueError("a number of bytes is out of range")
@@ -128,8 +128,15 @@ class End(NamedTuple):
 class Reads:
     """The open reads of this node. `run` must be running to record them."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, *, record_delay_s: float = RECORD_DELAY_S,
-                 sync_limit_s: float = SYNC_LIMIT_S) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        member: str,
+        *,
+        record_delay_s: float = RECORD_DELAY_S,
+        sync_limit_s: float = SYNC_LIMIT_S,
+    ) -> None:
         self._state, self._epoch, self._member = state, epoch, member
         self.record_delay_s, self.sync_limit_s = record_delay_s, sync_limit_s
         self._waiting: list[Open] = []
@@ -138,8 +145,8 @@ class Reads:
         self._wake = trio.Event()
         self._journaled = trio.Event()
         self._ends: Batcher[End] = Batcher(
-            self._commit_ends, delay_s=READ_END_DELAY_S, most_at_once=READ_ENDS_AT_ONCE,
-            most_waiting=READ_ENDS_WAITING)
+            self._commit_ends, delay_s=READ_END_DELAY_S, most_at_once=READ_ENDS_AT_ONCE, most_waiting=READ_ENDS_WAITING
+        )
         self.uncollected_from: Callable[[], list[int]] = list
         """Returns, for each worker that answers opens, the oldest state that its uncollected ones can have read."""
         self.on_recorded: Callable[[dict[str, int]], None] = lambda positions: None
@@ -162,8 +169,14 @@ class Reads:
             nursery.start_soon(self._expire_syncs)
             nursery.start_soon(self._report_position)
 
-    def open(self, session: int, path: Path, reply: Responder[Any], opened: Callable[[dict[str, Any]], object],
-             rejected: Callable[[Rejected], object]) -> None:
+    def open(
+        self,
+        session: int,
+        path: Path,
+        reply: Responder[Any],
+        opened: Callable[[dict[str, Any]], object],
+        rejected: Callable[[Rejected], object],
+    ) -> None:
         """Opens a file and calls the step `opened` with the result of OpenRead, or the step `rejected`.
 
         Unless opens are strict, the open is committed later. If the request is abandoned, the open may still be
@@ -217,8 +230,12 @@ class Reads:
         try:
             await self.record()
         except RaftmftError as error:
-            log.warning("%d opens could not be recorded yet: %s", len(self._waiting), error,
-                        extra=fields(count=len(self._waiting)))
+            log.warning(
+                "%d opens could not be recorded yet: %s",
+                len(self._waiting),
+                error,
+                extra=fields(count=len(self._waiting)),
+            )
             return  # their ends cannot be recorded before them
         await self._ends.finish()
 
@@ -233,8 +250,13 @@ class Reads:
                 await self._record_some()
 
     # --- deferred opens ------------------------------------------------------------------------------
-    def _open_journaled(self, record: DeferredOpen, value: dict[str, Any], reply: Responder[Any],
-                        opened: Callable[[dict[str, Any]], object]) -> bool:
+    def _open_journaled(
+        self,
+        record: DeferredOpen,
+        value: dict[str, Any],
+        reply: Responder[Any],
+        opened: Callable[[dict[str, Any]], object],
+    ) -> bool:
         """Calls the step `opened` once the record is durable. Returns False if the journal cannot take it."""
         journal, payload = self.journal, encode_open(record)
         if journal is None or not (position := journal.end_of(payload)):
@@ -278,11 +300,19 @@ class Reads:
         oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
         positions = {one.journal: one.position for one in taken if one.position}
         if is_combined := self._state.machine.settings.level >= RELEASE_0_4:
-            await self._epoch.value(RecordReads(self._member, tuple([one[:2] for one in taken]), oldest,
-                                                tuple(positions.items()), tuple([end[:] for end in ends if not left])))
+            await self._epoch.value(
+                RecordReads(
+                    self._member,
+                    tuple([one[:2] for one in taken]),
+                    oldest,
+                    tuple(positions.items()),
+                    tuple([end[:] for end in ends if not left]),
+                )
+            )
         else:
             await self._epoch.value(
-                RecordOpens(self._member, tuple((one.number, *one.record[:9]) for one in taken), oldest))
+                RecordOpens(self._member, tuple((one.number, *one.record[:9]) for one in taken), oldest)
+            )
         del self._waiting[:length]  # new opens were only appended
         if self.journal is not None:
             self.journal.recorded = positions.get(self.journal.name, self.journal.recorded)
@@ -300,8 +330,12 @@ class Reads:
             try:
                 await self.record()
             except RaftmftError as error:
-                log.warning("%d opens could not be recorded yet: %s", len(self._waiting), error,
-                            extra=fields(count=len(self._waiting)))
+                log.warning(
+                    "%d opens could not be recorded yet: %s",
+                    len(self._waiting),
+                    error,
+                    extra=fields(count=len(self._waiting)),
+                )
                 await trio.sleep(AGAIN_S)
 
     async def _report_position(self) -> None:

@@ -114,11 +114,18 @@ class ResumableUploads:
             # Confirming all earlier chunks for each request would take quadratic time. Unless the placement has changed
             # since the checkpoint, they are confirmed only once, before the file is published.
             is_old = bool(content.size) and value["version"] < value["placement"]
-            self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content,
-                               has_old_rest=bool(content.size))
+            self._chunks.begin(
+                value["upload"], worker, 0 if is_old else value["placement"], content, has_old_rest=bool(content.size)
+            )
         base = uploads.Base(0, content, self._chunks.locate(content.id_list()))
-        return _progress(value), uploads.Begun(value["upload"], 0, FILE_MODE | S_IFREG, base, max_size=value["most"],
-                                               has_quota=self._machine.reservations.is_required(value["upload"]))
+        return _progress(value), uploads.Begun(
+            value["upload"],
+            0,
+            FILE_MODE | S_IFREG,
+            base,
+            max_size=value["most"],
+            has_quota=self._machine.reservations.is_required(value["upload"]),
+        )
 
 
 @contextmanager

@@ -43,12 +43,18 @@ class StagedUploads:
     @handles
     async def _publish(self, worker: Worker, request: uploads.PublishStaged) -> int:
         session = own_session(worker, request.session)
-        value = await self.commit(session, {request.staged: request.content}, lambda placement: c.PublishStaged(
-            session, request.bound_to, request.content, placement, request.digest, request.attrs))
+        value = await self.commit(
+            session,
+            {request.staged: request.content},
+            lambda placement: c.PublishStaged(
+                session, request.bound_to, request.content, placement, request.digest, request.attrs
+            ),
+        )
         return int(value["version"])
 
-    async def commit(self, session: int, contents: dict[int, Manifest],
-                     command: Callable[[int], Command]) -> dict[str, Any]:
+    async def commit(
+        self, session: int, contents: dict[int, Manifest], command: Callable[[int], Command]
+    ) -> dict[str, Any]:
         """Commits `command(placement)`, which refers to the contents that are staged under these numbers."""
         in_use = self._chunks.in_use
         placements = [await self._placement(staged, content) for staged, content in contents.items()]

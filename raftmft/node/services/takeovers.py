@@ -70,5 +70,9 @@ class Takeovers:
                     with trio.move_on_after(NOTIFY_LIMIT_S):
                         await worker.link.request(request)
                 except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                    log.debug("could not notify the worker that upload %d was taken over: %s", upload, error,
-                              extra=fields(upload=upload, worker=worker.number))
+                    log.debug(
+                        "could not notify the worker that upload %d was taken over: %s",
+                        upload,
+                        error,
+                        extra=fields(upload=upload, worker=worker.number),
+                    )

@@ -37,24 +37,36 @@ class WholeFiles:
         user = worker.sessions[session]
 
         def describe() -> messages.Described:
-            found: Description = (machine.descriptions.for_reading(session, path) if request.to_read
-                                  else machine.descriptions.describe(session, path, follow=request.follow))
+            found: Description = (
+                machine.descriptions.for_reading(session, path)
+                if request.to_read
+                else machine.descriptions.describe(session, path, follow=request.follow)
+            )
             is_visitor = machine.share_links.visitors.principal_of(session).is_visitor
             pending = None if is_visitor else machine.inspection.pending.own(user, path, follow=request.follow)
-            return messages.Described(found.path, None if found.entry is None else entry_of(found.entry), found.digest,
-                                      found.rights, None if pending is None else entry_of(pending.entry))
+            return messages.Described(
+                found.path,
+                None if found.entry is None else entry_of(found.entry),
+                found.digest,
+                found.rights,
+                None if pending is None else entry_of(pending.entry),
+            )
 
         self._query(reply, describe)
 
     @handles
     def _check_upload(self, worker: Worker, request: messages.CheckUpload, reply: Responder[int]) -> None:
         session = own_session(worker, request.session)
-        self._query(reply, lambda: self._machine.descriptions.space_for_upload(
-            session, request.path, request.size, request.condition), is_current=request.follows_barrier)
+        self._query(
+            reply,
+            lambda: self._machine.descriptions.space_for_upload(session, request.path, request.size, request.condition),
+            is_current=request.follows_barrier,
+        )
 
     @handles
-    def _unfinished(self, worker: Worker, request: messages.ListUnfinished,
-                    reply: Responder[list[UnfinishedUpload]]) -> None:
+    def _unfinished(
+        self, worker: Worker, request: messages.ListUnfinished, reply: Responder[list[UnfinishedUpload]]
+    ) -> None:
         session, limit = own_session(worker, request.session), max(1, min(request.limit, MAX_LISTED))
         self._query(reply, lambda: self._machine.unfinished.of_session(session, request.after, limit))
 
@@ -76,8 +88,9 @@ class WholeFiles:
     @handles
     def _trash(self, worker: Worker, request: messages.ListTrash, reply: Responder[messages.TrashPage]) -> None:
         session = own_session(worker, request.session)
-        self._query(reply, lambda: messages.TrashPage(
-            *self._machine.user_trash.trash(session, request.after, request.limit)))
+        self._query(
+            reply, lambda: messages.TrashPage(*self._machine.user_trash.trash(session, request.after, request.limit))
+        )
 
     @handles
     def _versions(self, worker: Worker, request: messages.ListVersions, reply: Responder[list[KeptItem]]) -> None:
@@ -103,6 +116,7 @@ class WholeFiles:
 
     def _query(self, reply: Responder[_Reply], query: Callable[[], _Reply], *, is_current: bool = False) -> None:
         """Replies with the result of a query after a read barrier, unless the state `is_current`."""
+
         def answer() -> None:
             try:
                 reply.send(query())

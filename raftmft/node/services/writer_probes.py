@@ -29,8 +29,9 @@ ASK_LIMIT_S = PING_LIMIT_S + 1
 class WriterProbes:
     """Serves ProbeWriter. The answer is False after any error, and after ASK_LIMIT_S."""
 
-    def __init__(self, state: ReplicatedState, me: str, links: PeerLinks,
-                 workers: Callable[[], Iterable[Worker]]) -> None:
+    def __init__(
+        self, state: ReplicatedState, me: str, links: PeerLinks, workers: Callable[[], Iterable[Worker]]
+    ) -> None:
         self._state, self._me, self._links, self._workers = state, me, links, workers
         links.handle(OPERATION, self._answer)
 

@@ -69,9 +69,16 @@ class Board:
         uploads = 0
         for _, bits in self._uploads:
             uploads |= bits
-        self._page[:] = board.encode(Record(
-            expires_s if applied >= self._blocking else 0.0, self._file_generation, self._configuration_generation,
-            applied, applied >= self._noted, uploads))
+        self._page[:] = board.encode(
+            Record(
+                expires_s if applied >= self._blocking else 0.0,
+                self._file_generation,
+                self._configuration_generation,
+                applied,
+                applied >= self._noted,
+                uploads,
+            )
+        )
 
     def clear(self) -> None:
         """See LeaseHost."""

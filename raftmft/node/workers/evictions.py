@@ -34,8 +34,17 @@ class Evictions:
     `cut` closes the connections from a network that the listener has accepted or is relaying.
     """
 
-    COMMANDS = (Arrange, BanAdd, ConfigSet, PlanStep, SessionKill, UserRemove, UserSet, UserTotp,
-                *(kind for kind in COMMANDS.values() if kind.feature_level >= WEB_ACCESS))
+    COMMANDS = (
+        Arrange,
+        BanAdd,
+        ConfigSet,
+        PlanStep,
+        SessionKill,
+        UserRemove,
+        UserSet,
+        UserTotp,
+        *(kind for kind in COMMANDS.values() if kind.feature_level >= WEB_ACCESS),
+    )
     """The commands that `applied` needs."""
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:
@@ -81,8 +90,12 @@ class Evictions:
             for worker in list(self._workers.live.values()):
                 for session, user in list(worker.sessions.items()):
                     if user in users:
-                        log.info("ending session %d: user %s was disabled or removed", session, user,
-                                 extra=fields(**worker.about(session)))
+                        log.info(
+                            "ending session %d: user %s was disabled or removed",
+                            session,
+                            user,
+                            extra=fields(**worker.about(session)),
+                        )
                         await self._workers.kill_session(session, "user disabled or removed")
             for session, (looks, reason) in list(self._sessions.items()):
                 about = self._workers.about(session)
@@ -102,7 +115,10 @@ class Evictions:
             self._cut(network)
         for worker in list(self._workers.live.values()):
             half_open = worker.half_open | worker.https_half_open | worker.ftp_half_open
-            numbers = [number for number, (address, _) in half_open.items()
-                       if any(covers(network, parse_host(address)) for network in networks)]
+            numbers = [
+                number
+                for number, (address, _) in half_open.items()
+                if any(covers(network, parse_host(address)) for network in networks)
+            ]
             if numbers:
                 await worker.kill_half_open(numbers, "address banned")

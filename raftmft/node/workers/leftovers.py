@@ -22,8 +22,10 @@ log = logging.getLogger(__name__)
 def check_exit(worker: Worker, directory: Path) -> None:
     """Raises StoreBroken if the worker ended because its disk failed. The kernel may not report that a second time."""
     if worker.process.returncode == EXIT_DISK_FAILED:
-        raise StoreBroken(f"{directory}: worker {worker.number} could not write or sync its data; "
-                          "check the disk, then restart the node")
+        raise StoreBroken(
+            f"{directory}: worker {worker.number} could not write or sync its data; "
+            "check the disk, then restart the node"
+        )
 
 
 async def adopt_segments(worker: Worker, directory: Path, index: ChunkIndex) -> None:
@@ -33,8 +35,14 @@ async def adopt_segments(worker: Worker, directory: Path, index: ChunkIndex) -> 
             await trio.to_thread.run_sync(index.adopt_all, writer)
         except (RaftmftError, OSError) as error:
             if isinstance(error, OSError) and error.errno == errno.EIO:
-                raise StoreBroken(f"{directory}: the data of worker {worker.number} cannot be synced "
-                                  f"({error.strerror}); check the disk, then restart the node") from error
+                raise StoreBroken(
+                    f"{directory}: the data of worker {worker.number} cannot be synced "
+                    f"({error.strerror}); check the disk, then restart the node"
+                ) from error
             # The next start scans these segments again. Acknowledged chunks are already in the index.
-            log.error("the segments of worker %d could not be finalized: %s", worker.number, error,
-                      extra=fields(worker=worker.number))
+            log.error(
+                "the segments of worker %d could not be finalized: %s",
+                worker.number,
+                error,
+                extra=fields(worker=worker.number),
+            )

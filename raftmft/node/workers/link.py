@@ -54,8 +54,9 @@ class Link:
     _handler: Handler
     _nursery: trio.Nursery
 
-    def __init__(self, sock: socket.socket, poller: Poller | None = None, *,
-                 stall_limit_s: float = STALL_LIMIT_S) -> None:
+    def __init__(
+        self, sock: socket.socket, poller: Poller | None = None, *, stall_limit_s: float = STALL_LIMIT_S
+    ) -> None:
         sock.setblocking(False)
         self.stall_limit_s = stall_limit_s
         self._sock, self._poller = sock, poller or Poller()
@@ -157,6 +158,7 @@ class Link:
 
     def start_task(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs `work` in a task. Later messages wait until that has begun."""
+
         async def task() -> None:
             self._starting -= 1
             if self._is_blocked:
@@ -275,8 +277,17 @@ def _frame_of(responder: Responder[Any]) -> bytes:
         raise error
     # This is a malformed request, a bug, or a shortage of descriptors or memory. Log it and fail only this request.
     message = getattr(responder, "message", None)
-    log.error("request %s from a worker failed", call.name, exc_info=error, extra=fields(
-        request=call.name, op=call.operation_id, session=getattr(message, "session", None),
-        upload=getattr(message, "upload", None)))
+    log.error(
+        "request %s from a worker failed",
+        call.name,
+        exc_info=error,
+        extra=fields(
+            request=call.name,
+            op=call.operation_id,
+            session=getattr(message, "session", None),
+            upload=getattr(message, "upload", None),
+        ),
+    )
     return wire.failure(
-        number, wire.FAILED, f"{call.name} failed inside the node ({type(error).__name__}); see its log")
+        number, wire.FAILED, f"{call.name} failed inside the node ({type(error).__name__}); see its log"
+    )

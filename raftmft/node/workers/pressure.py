@@ -39,10 +39,16 @@ class PressureMeter:
         """Returns the averages and the current number of idle sessions."""
         return Activity(
             idle_sessions=sum(min(worker.idle_sessions, worker.load) for worker in self._workers()),
-            arrivals=arrivals, burst=burst,
-            workers_percent=round(100 * self._workers_cpu), node_percent=round(100 * self._node_cpu),
-            host_percent=round(100 * self._host_cpu), quota_percent=round(100 * self._quota_cpu),
-            lag_ms=round(self._lag_ms), host_id=self._host.id, quota_id=self._quota.id)
+            arrivals=arrivals,
+            burst=burst,
+            workers_percent=round(100 * self._workers_cpu),
+            node_percent=round(100 * self._node_cpu),
+            host_percent=round(100 * self._host_cpu),
+            quota_percent=round(100 * self._quota_cpu),
+            lag_ms=round(self._lag_ms),
+            host_id=self._host.id,
+            quota_id=self._quota.id,
+        )
 
     async def run(self) -> None:
         """Records samples until it is cancelled."""

@@ -86,8 +86,12 @@ class Responder(Generic[_Reply]):
     def fail(self, error: Exception) -> None:
         """Ends the request with an error, as if a step had raised it."""
         if self.is_over and not isinstance(error, RaftmftError):
-            log.error("request %s from a worker failed after it had ended", self.call.name, exc_info=error,
-                      extra=fields(request=self.call.name, op=self.call.operation_id))
+            log.error(
+                "request %s from a worker failed after it had ended",
+                self.call.name,
+                exc_info=error,
+                extra=fields(request=self.call.name, op=self.call.operation_id),
+            )
         self._end(None, error)
 
     def on_end(self, release: Callable[[], object]) -> None:
@@ -104,6 +108,7 @@ class Responder(Generic[_Reply]):
 
     def after_barrier(self, epoch: Epoch, step: Callable[[], object]) -> None:
         """Calls `step` after a read barrier, or ends the request with the barrier's error."""
+
         def passed(result: int | RaftmftError) -> None:
             if isinstance(result, RaftmftError):
                 self.fail(result)
@@ -112,13 +117,21 @@ class Responder(Generic[_Reply]):
 
         epoch.read_then(passed, parent=self.span)
 
-    def after_commit(self, epoch: Epoch, command: Command, step: Callable[[dict[str, Any]], object] | None = None, *,
-                     rejected: Callable[[Rejected], object] | None = None, waited_s: float = 0.0) -> None:
+    def after_commit(
+        self,
+        epoch: Epoch,
+        command: Command,
+        step: Callable[[dict[str, Any]], object] | None = None,
+        *,
+        rejected: Callable[[Rejected], object] | None = None,
+        waited_s: float = 0.0,
+    ) -> None:
         """Executes the command, and calls `step` with its value. Without a step, the reply is None.
 
         A rejection is passed to the step `rejected`, if given. Otherwise it ends the request, as any other error does.
         `waited_s` is the part of the deadline that the client's request has already used.
         """
+
         def committed(result: Outcome | RaftmftError) -> None:
             if self.is_over:
                 return
@@ -135,11 +148,13 @@ class Responder(Generic[_Reply]):
             except Exception as error:
                 self.fail(error)
 
-        epoch.submit(command, committed, timeout_s=OPERATION_LIMIT_S - waited_s, parent=self.span,
-                     position=self.position)
+        epoch.submit(
+            command, committed, timeout_s=OPERATION_LIMIT_S - waited_s, parent=self.span, position=self.position
+        )
 
-    def in_task(self, work: Callable[..., Awaitable[Any]], *args: object,
-                then: Callable[[Any], object] | None = None) -> None:
+    def in_task(
+        self, work: Callable[..., Awaitable[Any]], *args: object, then: Callable[[Any], object] | None = None
+    ) -> None:
         """Awaits `work(*args)` in a task, and calls the step `then` with its result, which is otherwise the reply."""
         if not self.is_over:
             self._owner.start_task(partial(self._work, partial(work, *args), then or self.send))

@@ -31,8 +31,20 @@ log = logging.getLogger(__name__)
 
 TRY_AGAIN_S = 0.1
 ANSWER_LIMIT_S = 5.0
-_CHANGES = (Arrange, Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, PlanStep, Refound, VaultMake,
-            GatewayAdd, GatewayConfigure, GatewayRemove)
+_CHANGES = (
+    Arrange,
+    Bootstrap,
+    ConfigSet,
+    FeatureRaise,
+    HostKeyChange,
+    KeyRotate,
+    PlanStep,
+    Refound,
+    VaultMake,
+    GatewayAdd,
+    GatewayConfigure,
+    GatewayRemove,
+)
 
 
 class WorkerSettings:
@@ -42,8 +54,13 @@ class WorkerSettings:
     content, the newest last. Both may raise KeyMissing.
     """
 
-    def __init__(self, state: ReplicatedState, private: Callable[[], Mapping[str, bytes]],
-                 content_keys: Callable[[], Sequence[bytes]], workers: Workers) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        private: Callable[[], Mapping[str, bytes]],
+        content_keys: Callable[[], Sequence[bytes]],
+        workers: Workers,
+    ) -> None:
         self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
         self._settings: Settings | None = None
         self._https_certificate = b""
@@ -123,13 +140,17 @@ class WorkerSettings:
             algorithms=machine.options.get(ALGORITHMS_KEY),
             host_keys=[key for line, key in private.items() if line not in following],
             next_host_keys=[key for line, key in private.items() if line in following],
-            keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
-            encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline,
-            https_certificate=self._https_certificate, ftp=self.ftp_config(),
+            keepalive_s=machine.options.get(KEEPALIVE_KEY),
+            content_keys=list(content_keys),
+            encrypts=machine.options.get(ENCRYPTION_KEY) == ON,
+            has_inline_uploads=machine.options.uploads_are_inline,
+            https_certificate=self._https_certificate,
+            ftp=self.ftp_config(),
             https_proxies=[str(network) for network in machine.options.get(HTTPS_PROXIES_KEY)],
             allows_old_tls_ciphers=machine.options.get(TLS_CIPHERS_KEY) == "compat",
             stores_pieces=machine.settings.level >= RELEASE_0_5,
-            deduplicates_copies=machine.options.get("dedup.scope") == "cluster")
+            deduplicates_copies=machine.options.get("dedup.scope") == "cluster",
+        )
         self._read = self._version
 
     async def _send(self, worker: Worker, version: int, settings: Settings) -> None:
@@ -143,5 +164,9 @@ class WorkerSettings:
             if self._logged.get(worker.number) == str(error):  # its start lasts until this node has caught up
                 return
             self._logged[worker.number] = str(error)
-            log.info("worker %d has not applied the new settings yet: %s", worker.number, error,
-                     extra=fields(worker=worker.number))
+            log.info(
+                "worker %d has not applied the new settings yet: %s",
+                worker.number,
+                error,
+                extra=fields(worker=worker.number),
+            )

@@ -70,8 +70,14 @@ class Worker:
     one port cannot crowd out the logins on another.
     """
 
-    def __init__(self, number: int, name: str, process: subprocess.Popen[bytes], link: Link,
-                 handover_socket: trio.socket.SocketType) -> None:
+    def __init__(
+        self,
+        number: int,
+        name: str,
+        process: subprocess.Popen[bytes],
+        link: Link,
+        handover_socket: trio.socket.SocketType,
+    ) -> None:
         self.number, self.name, self.process, self.link = number, name, process, link
         self.handover_socket = handover_socket
         self.sessions: dict[int, str] = {}
@@ -146,11 +152,19 @@ class Worker:
         self._checks_without_progress = 0 if has_read else self._checks_without_progress + 1
         self._unread_bytes, self._has_sent_since_check = unread, False
         if self._checks_without_progress == LOGGED_CHECKS:
-            log.warning("worker %d (process %d) does not respond; check the disk, or kill that process to replace it",
-                        self.number, self.process.pid, extra=fields(worker=self.number))
+            log.warning(
+                "worker %d (process %d) does not respond; check the disk, or kill that process to replace it",
+                self.number,
+                self.process.pid,
+                extra=fields(worker=self.number),
+            )
         elif self._checks_without_progress == HUNG_CHECKS:
-            log.error("worker %d (process %d) is hung; killing it, which ends its sessions", self.number,
-                      self.process.pid, extra=fields(worker=self.number))
+            log.error(
+                "worker %d (process %d) is hung; killing it, which ends its sessions",
+                self.number,
+                self.process.pid,
+                extra=fields(worker=self.number),
+            )
             self.process.kill()
 
     def note_busy(self, connections: int) -> None:
@@ -161,35 +175,71 @@ class Worker:
         if self._has_served_https:
             self._extra_connections = max(0, connections - self._known_connections)
 
-    async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP,
-                        identification: bytes = b"", gateway: str = "") -> None:
+    async def hand_over(
+        self,
+        connection: socket.socket,
+        address: str,
+        deadline: float,
+        protocol: str = SFTP,
+        identification: bytes = b"",
+        gateway: str = "",
+    ) -> None:
         """Passes an accepted connection to the worker, and closes this process's copy.
 
         The worker ends the connection if it has not logged in by `deadline`. Raises OSError if the worker is gone.
         """
         self._has_served_https |= protocol != SFTP
-        await self._pass_connection(connection, address, deadline,
-                                    self.half_open if protocol == SFTP else self.https_half_open,
-                                    partial(handover.NewConnection, protocol=protocol, identification=identification,
-                                            gateway=gateway))
+        await self._pass_connection(
+            connection,
+            address,
+            deadline,
+            self.half_open if protocol == SFTP else self.https_half_open,
+            partial(handover.NewConnection, protocol=protocol, identification=identification, gateway=gateway),
+        )
 
-    async def hand_over_ftp(self, connection: socket.socket, address: str, deadline: float, *, is_implicit: bool,
-                            server_host: str, is_proxied: bool, session: bytes = b"",
-                            is_acknowledged: bool = False, gateway: str = "") -> None:
+    async def hand_over_ftp(
+        self,
+        connection: socket.socket,
+        address: str,
+        deadline: float,
+        *,
+        is_implicit: bool,
+        server_host: str,
+        is_proxied: bool,
+        session: bytes = b"",
+        is_acknowledged: bool = False,
+        gateway: str = "",
+    ) -> None:
         """Like `hand_over`, for an FTP control connection. A relayed one has the `session` of its preface."""
-        await self._pass_connection(connection, address, deadline, self.ftp_half_open, partial(
-            handover.NewFtpConnection, is_implicit=is_implicit, server_host=server_host, is_proxied=is_proxied,
-            session=session, acknowledgment=self.ftp_acknowledgment if session and not is_acknowledged else b"",
-            gateway=gateway))
+        await self._pass_connection(
+            connection,
+            address,
+            deadline,
+            self.ftp_half_open,
+            partial(
+                handover.NewFtpConnection,
+                is_implicit=is_implicit,
+                server_host=server_host,
+                is_proxied=is_proxied,
+                session=session,
+                acknowledgment=self.ftp_acknowledgment if session and not is_acknowledged else b"",
+                gateway=gateway,
+            ),
+        )
 
     @property
     def ftp_acknowledgment(self) -> bytes:
         """What a member or gateway is sent if this worker will serve the FTP session that it relays."""
         return ACCEPTED + self.number.to_bytes(WORKER_SIZE)
 
-    async def _pass_connection(self, connection: socket.socket, address: str, deadline: float,
-                               half_open: dict[int, tuple[str, float]],
-                               make_message: Callable[[str, int, float], handover.Handover]) -> None:
+    async def _pass_connection(
+        self,
+        connection: socket.socket,
+        address: str,
+        deadline: float,
+        half_open: dict[int, tuple[str, float]],
+        make_message: Callable[[str, int, float], handover.Handover],
+    ) -> None:
         self._handed_over += 1
         number = self._handed_over
         message = make_message(address, number, max(LEAST_LIMIT_S, deadline - trio.current_time()))
@@ -251,16 +301,29 @@ class Worker:
                 await self.link.request(KillConnections(numbers, reason))
         except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             # They end at their login deadline in any case, and their logins are refused until then.
-            log.warning("worker %d did not end %d connections: %s", self.number, len(numbers), error,
-                        extra=fields(worker=self.number, count=len(numbers), reason=reason))
+            log.warning(
+                "worker %d did not end %d connections: %s",
+                self.number,
+                len(numbers),
+                error,
+                extra=fields(worker=self.number, count=len(numbers), reason=reason),
+            )
 
 
 class Workers:
     """Keeps `count` workers running. `live` contains those that have sent their Hello."""
 
-    def __init__(self, count: int, handler: Handler, on_gone: Callable[[Worker], Awaitable[None]],
-                 name_of: Callable[[int], str], options: tuple[str, ...] = (), log_fd: int | None = None,
-                 inherited_fds: tuple[int, ...] = (), poller: Poller | None = None) -> None:
+    def __init__(
+        self,
+        count: int,
+        handler: Handler,
+        on_gone: Callable[[Worker], Awaitable[None]],
+        name_of: Callable[[int], str],
+        options: tuple[str, ...] = (),
+        log_fd: int | None = None,
+        inherited_fds: tuple[int, ...] = (),
+        poller: Poller | None = None,
+    ) -> None:
         self._poller = poller
         self._count, self._handler, self._on_gone, self._name_of = count, handler, on_gone, name_of
         self._options, self._log_fd, self._inherited_fds = options, log_fd, inherited_fds
@@ -303,8 +366,10 @@ class Workers:
     def moved(self) -> tuple[int, int]:
         """The bytes received from and sent to clients since the node started, including through former workers."""
         received, sent = self._moved_before
-        return (received + sum(worker.bytes_in for worker in self._started),
-                sent + sum(worker.bytes_out for worker in self._started))
+        return (
+            received + sum(worker.bytes_in for worker in self._started),
+            sent + sum(worker.bytes_out for worker in self._started),
+        )
 
     def about(self, session: int) -> dict[str, Any]:
         """Returns the known log fields for a session."""
@@ -335,12 +400,17 @@ class Workers:
 
     async def log_reopened(self) -> None:
         """Passes the reopened log file to every worker, and logs a warning for each that does not accept it."""
+
         async def one(worker: Worker, fd: int) -> None:
             try:
                 await worker.write_to(fd)
             except (OSError, trio.ClosedResourceError) as error:
-                log.warning("worker %d is still writing to the previous log file: %s", worker.number, error,
-                            extra=fields(worker=worker.number))
+                log.warning(
+                    "worker %d is still writing to the previous log file: %s",
+                    worker.number,
+                    error,
+                    extra=fields(worker=worker.number),
+                )
 
         if self._log_fd is not None:
             async with trio.open_nursery() as nursery:
@@ -355,8 +425,13 @@ class Workers:
                     with trio.move_on_after(5):
                         await worker.link.request(KillSession(session, reason, only_if_idle))
                 except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                    log.warning("worker %d did not end session %d: %s", worker.number, session, error,
-                                extra=fields(worker=worker.number, reason=reason, **worker.about(session)))
+                    log.warning(
+                        "worker %d did not end session %d: %s",
+                        worker.number,
+                        session,
+                        error,
+                        extra=fields(worker=worker.number, reason=reason, **worker.about(session)),
+                    )
                 return True
         return False
 
@@ -376,8 +451,11 @@ class Workers:
                 log.error("worker %d could not be started: %s", number, error, extra=fields(worker=number))
             if self._stopping:
                 return
-            pause = RESTART_PAUSE_S if trio.current_time() - begun > STEADY_AFTER_S else min(
-                2 * pause, RESTART_PAUSE_MOST_S)
+            pause = (
+                RESTART_PAUSE_S
+                if trio.current_time() - begun > STEADY_AFTER_S
+                else min(2 * pause, RESTART_PAUSE_MOST_S)
+            )
             log.warning("worker %d ended; starting another in %.1f s", number, pause, extra=fields(worker=number))
             await trio.sleep(pause)
 
@@ -387,10 +465,21 @@ class Workers:
         handover_here, handover_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             process = subprocess.Popen(
-                python_command(*_WARNINGS, "-m", "raftmft.worker.main", "--link-fd", str(link_there.fileno()),
-                               "--handover-fd", str(handover_there.fileno()), *self._options),
-                pass_fds=(link_there.fileno(), handover_there.fileno(), *self._inherited_fds), stdin=subprocess.DEVNULL,
-                stderr=self._log_fd, env={**_ALLOCATOR, **os.environ})
+                python_command(
+                    *_WARNINGS,
+                    "-m",
+                    "raftmft.worker.main",
+                    "--link-fd",
+                    str(link_there.fileno()),
+                    "--handover-fd",
+                    str(handover_there.fileno()),
+                    *self._options,
+                ),
+                pass_fds=(link_there.fileno(), handover_there.fileno(), *self._inherited_fds),
+                stdin=subprocess.DEVNULL,
+                stderr=self._log_fd,
+                env={**_ALLOCATOR, **os.environ},
+            )
         except BaseException:
             link_here.close()
             handover_here.close()
@@ -399,8 +488,9 @@ class Workers:
             link_there.close()
             handover_there.close()
         link = Link(link_here, self._poller)
-        worker = Worker(number, self._name_of(self._starts), process, link,
-                        trio.socket.from_stdlib_socket(handover_here))
+        worker = Worker(
+            number, self._name_of(self._starts), process, link, trio.socket.from_stdlib_socket(handover_here)
+        )
 
         def handle(reply: Responder[Any]) -> None:
             if type(reply.message) is Hello:

@@ -46,21 +46,28 @@ class Sender:
     def __init__(self, terms: dict[str, Any], agreement: dict[str, Any], mdn_url: str) -> None:
         self.terms, self.agreement, self._mdn_url = Terms(**terms), Agreement(**agreement), mdn_url
 
-    def write(self, message_id: str, name: str,
-              content: Callable[[], Iterable[bytes]]) -> tuple[PreparedMessage, Iterator[Buffer]]:
+    def write(
+        self, message_id: str, name: str, content: Callable[[], Iterable[bytes]]
+    ) -> tuple[PreparedMessage, Iterator[Buffer]]:
         """Reads the content once, and returns the message with a body that reads it again."""
         terms, agreement = self.terms, self.agreement
         protection = Protection(None, SIGNING[0], None, None, terms.compress, oaep=terms.oaep, base64=terms.base64)
         if terms.signing != NONE:
-            protection = replace(protection, digest=terms.signing,
-                                 signer=KeyPair.load(agreement.our_certificates[0], agreement.our_keys[0]))
+            protection = replace(
+                protection,
+                digest=terms.signing,
+                signer=KeyPair.load(agreement.our_certificates[0], agreement.our_keys[0]),
+            )
         if terms.encryption != NONE:
-            protection = replace(protection, cipher=terms.encryption,
-                                 recipient=x509.load_der_x509_certificate(agreement.encrypt_to))
-        request = MdnRequest(not terms.unsigned_mdn, (protection.digest,),
-                             self._mdn_url if terms.mdn == ASYNC else None)
-        headers = MessageHeaders(agreement.our_id, agreement.their_id, message_id,
-                                 None if terms.mdn == NONE else request)
+            protection = replace(
+                protection, cipher=terms.encryption, recipient=x509.load_der_x509_certificate(agreement.encrypt_to)
+            )
+        request = MdnRequest(
+            not terms.unsigned_mdn, (protection.digest,), self._mdn_url if terms.mdn == ASYNC else None
+        )
+        headers = MessageHeaders(
+            agreement.our_id, agreement.their_id, message_id, None if terms.mdn == NONE else request
+        )
         writer = MessageWriter(headers, name, terms.content_type, protection)
         for piece in content():
             writer.measure(piece)
@@ -79,16 +86,23 @@ class Sender:
         except As2Error as error:
             http.check_status(response)
             if response.is_early:
-                raise RemoteError(Step.REQUEST, "the server answered before it had the whole message; check the URL, "
-                                                "and the partner's size limit") from None
+                raise RemoteError(
+                    Step.REQUEST,
+                    "the server answered before it had the whole message; check the URL, and the partner's size limit",
+                ) from None
             if self.terms.mdn == SYNC:
-                return Result(FAILED, f"the server answered {http.summary_of(response)} without a valid MDN ({error}); "
-                                      "check the URL, and ask the partner whether the file has arrived")
+                return Result(
+                    FAILED,
+                    f"the server answered {http.summary_of(response)} without a valid MDN ({error}); "
+                    "check the URL, and ask the partner whether the file has arrived",
+                )
             return Result(AWAITING) if self.terms.mdn == ASYNC else Result(SENT, "no MDN was requested")
-        judgement = judged(mdn, message_id, mic, self.terms, self.agreement.their_certificates,
-                           self.agreement.legacy_algorithms)
-        return Result(judgement.state, judgement.detail, raw.to_bytes() if judgement.is_trusted else b"",
-                      judgement.certificate)
+        judgement = judged(
+            mdn, message_id, mic, self.terms, self.agreement.their_certificates, self.agreement.legacy_algorithms
+        )
+        return Result(
+            judgement.state, judgement.detail, raw.to_bytes() if judgement.is_trusted else b"", judgement.certificate
+        )
 
 
 def mdn_in(response: Response) -> tuple[RawMdn, Mdn]:
@@ -121,8 +135,12 @@ def _send(node: Link, order: dict[str, Any]) -> Result:
     except (As2Error, FileError) as error:
         return Result(FAILED, str(error))
     except RemoteError as error:
-        return Result(FAILED, str(error), fault=Fault.LOGIN if isinstance(error, LoginRefused) else Fault.SERVER,
-                      retry_after_s=delay_s)
+        return Result(
+            FAILED,
+            str(error),
+            fault=Fault.LOGIN if isinstance(error, LoginRefused) else Fault.SERVER,
+            retry_after_s=delay_s,
+        )
 
 
 def main(node: Link) -> None:

@@ -35,8 +35,9 @@ from raftmft.outbound.remote.probe import probe
 
 NAME = "raftmft-test.txt"
 CONTENT = b"This file tests an AS2 connection. It is not a business document.\r\n"
-_INCONCLUSIVE = ("check the URL and both AS2 IDs, or use --send-test-file, since some servers answer only a valid "
-                 "message properly")
+_INCONCLUSIVE = (
+    "check the URL and both AS2 IDs, or use --send-test-file, since some servers answer only a valid message properly"
+)
 
 
 def main(node: Link) -> None:
@@ -70,8 +71,9 @@ def _run(endpoint: Endpoint, sock: socket.socket, on_passed: OnPassed, sends_fil
         _check_mdn(mdn, sender.agreement, on_passed)
     if not sends_file:
         _check_refusal(mdn, sender.terms)
-        on_passed(Step.MESSAGE, NOT_CHECKED + "our certificate, the encryption and the algorithms; use "
-                                              "--send-test-file")
+        on_passed(
+            Step.MESSAGE, NOT_CHECKED + "our certificate, the encryption and the algorithms; use --send-test-file"
+        )
     elif (result := sender.result_of(response, message_id, message.mic)).state == FAILED:
         raise RemoteError(Step.MESSAGE, result.detail)
     else:
@@ -84,29 +86,44 @@ def _check_refusal(mdn: Mdn | None, terms: Terms) -> None:
     if mdn is None:
         raise RemoteError(Step.MDN, f"the server returned no MDN; {_INCONCLUSIVE}")
     if not mdn.signature and not terms.unsigned_mdn:
-        raise RemoteError(Step.MDN, f"the MDN is not signed, and reports '{mdn.disposition}' ({mdn.text[:200]}); "
-                                    f"{_INCONCLUSIVE}")
+        raise RemoteError(
+            Step.MDN, f"the MDN is not signed, and reports '{mdn.disposition}' ({mdn.text[:200]}); {_INCONCLUSIVE}"
+        )
     if mdn.disposition.lower() == "processed":
-        raise RemoteError(Step.MESSAGE, "the partner has accepted a message that it cannot have decrypted; ask it to "
-                                        "discard the message with the subject 'Connection test'")
+        raise RemoteError(
+            Step.MESSAGE,
+            "the partner has accepted a message that it cannot have decrypted; ask it to "
+            "discard the message with the subject 'Connection test'",
+        )
 
 
 def _check_mdn(mdn: Mdn, agreement: Agreement, on_passed: OnPassed) -> None:
     ids = f"from '{agreement.our_id}' to '{agreement.their_id}'"
     if any(word in mdn.disposition.lower() for word in WRONG_IDS):
-        raise RemoteError(Step.IDS, f"the partner does not accept messages {ids} ({mdn.disposition}); compare both AS2 "
-                                    "IDs, including their case, and ask whether it allows this host")
+        raise RemoteError(
+            Step.IDS,
+            f"the partner does not accept messages {ids} ({mdn.disposition}); compare both AS2 "
+            "IDs, including their case, and ask whether it allows this host",
+        )
     # Most servers sign only after they have found the partnership.
-    on_passed(Step.IDS, f"the partner does not object to a message {ids}" if mdn.signature else
-              f"{NOT_CHECKED}the answer to a message {ids} is '{mdn.disposition}'")
+    on_passed(
+        Step.IDS,
+        f"the partner does not object to a message {ids}"
+        if mdn.signature
+        else f"{NOT_CHECKED}the answer to a message {ids} is '{mdn.disposition}'",
+    )
     if not mdn.signature:
         return on_passed(Step.MDN, NOT_CHECKED + "the MDN is not signed")
     try:
-        signer, _ = verify_mdn(mdn, [x509.load_der_x509_certificate(one) for one in agreement.their_certificates],
-                               legacy_algorithms=agreement.legacy_algorithms)
+        signer, _ = verify_mdn(
+            mdn,
+            [x509.load_der_x509_certificate(one) for one in agreement.their_certificates],
+            legacy_algorithms=agreement.legacy_algorithms,
+        )
     except As2Error as error:
-        raise RemoteError(Step.MDN, f"the partner's MDN cannot be verified: {error}; see raftmft as2 partner show "
-                                    f"{agreement.partner}") from None
+        raise RemoteError(
+            Step.MDN, f"the partner's MDN cannot be verified: {error}; see raftmft as2 partner show {agreement.partner}"
+        ) from None
     on_passed(Step.MDN, f"signed with the partner's certificate {signer.fingerprint(hashes.SHA256()).hex()}")
 
 

@@ -24,11 +24,14 @@ _ADVICE = {
     "authentication-failed": _CERTIFICATES + _ALGORITHMS,
     "integrity-check-failed": "check that the partner has our signing certificate" + _ALGORITHMS,
     "insufficient-message-security": "set --as2-signing and --as2-encryption to what the partner requires; this "
-                                     "message was {protection}",
+    "message was {protection}",
     "decompression-failed": "give the connection --no-as2-compress",
-    "unsupported": "set --as2-signing to a digest that the partner supports"}
-_DUPLICATE = ("if the partner has the file, drop the event, or retry it after raftmft connection set "
-              "--as2-trust-duplicates; otherwise run raftmft transfer resend")
+    "unsupported": "set --as2-signing to a digest that the partner supports",
+}
+_DUPLICATE = (
+    "if the partner has the file, drop the event, or retry it after raftmft connection set "
+    "--as2-trust-duplicates; otherwise run raftmft transfer resend"
+)
 
 
 class Judgement(NamedTuple):
@@ -40,21 +43,36 @@ class Judgement(NamedTuple):
     is_trusted: bool = True
 
 
-def judged(mdn: Mdn, message_id: str, mic: str, terms: Terms, certificates: Sequence[bytes],
-           legacy_algorithms: bool) -> Judgement:
+def judged(
+    mdn: Mdn, message_id: str, mic: str, terms: Terms, certificates: Sequence[bytes], legacy_algorithms: bool
+) -> Judgement:
     """Only a signed MDN with the right MIC confirms a message. If the terms accept less, the message is SENT."""
     needs_proof = terms.mdn != NONE and not terms.unsigned_mdn
-    verdict = judge_mdn(mdn, message_id, mic, [x509.load_der_x509_certificate(one) for one in certificates],
-                        require_signature=needs_proof,
-                        require_mic=needs_proof and terms.signing != NONE, legacy_algorithms=legacy_algorithms)
+    verdict = judge_mdn(
+        mdn,
+        message_id,
+        mic,
+        [x509.load_der_x509_certificate(one) for one in certificates],
+        require_signature=needs_proof,
+        require_mic=needs_proof and terms.signing != NONE,
+        legacy_algorithms=legacy_algorithms,
+    )
     signer = verdict.certificate.public_bytes(Encoding.DER) if verdict.certificate else b""
     if verdict.outcome == Outcome.CONFIRMED or (verdict.outcome == Outcome.DUPLICATE and terms.trust_duplicates):
-        return Judgement(CONFIRMED if signer and mdn.mic else SENT,
-                         verdict.reason or ("" if signer else "the MDN is not signed"), signer)
-    otherwise = {Outcome.DUPLICATE: _DUPLICATE, Outcome.REFUSED: "ask the partner for the cause",
-                 Outcome.MISMATCH: "ask the partner whether the file has arrived intact",
-                 Outcome.UNTRUSTED: _CERTIFICATES if mdn.signature else "ask the partner to sign its MDNs"}
-    advice = next((text for word, text in _ADVICE.items() if word in mdn.disposition.lower()),
-                  otherwise[verdict.outcome]).format(protection=terms.protection)
-    return Judgement(FAILED, f"{clipped(verdict.reason, MAX_REASON_CHARS)}; {advice}", signer,
-                     verdict.outcome != Outcome.UNTRUSTED)
+        return Judgement(
+            CONFIRMED if signer and mdn.mic else SENT,
+            verdict.reason or ("" if signer else "the MDN is not signed"),
+            signer,
+        )
+    otherwise = {
+        Outcome.DUPLICATE: _DUPLICATE,
+        Outcome.REFUSED: "ask the partner for the cause",
+        Outcome.MISMATCH: "ask the partner whether the file has arrived intact",
+        Outcome.UNTRUSTED: _CERTIFICATES if mdn.signature else "ask the partner to sign its MDNs",
+    }
+    advice = next(
+        (text for word, text in _ADVICE.items() if word in mdn.disposition.lower()), otherwise[verdict.outcome]
+    ).format(protection=terms.protection)
+    return Judgement(
+        FAILED, f"{clipped(verdict.reason, MAX_REASON_CHARS)}; {advice}", signer, verdict.outcome != Outcome.UNTRUSTED
+    )

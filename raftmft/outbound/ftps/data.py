@@ -27,8 +27,16 @@ class DataConnection:
     cannot take an interrupted upload for a complete one.
     """
 
-    def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str, session: ssl.SSLSession | None,
-                 stall_limit_s: float, *, is_proxied: bool = False) -> None:
+    def __init__(
+        self,
+        sock: socket.socket,
+        context: ssl.SSLContext,
+        host: str,
+        session: ssl.SSLSession | None,
+        stall_limit_s: float,
+        *,
+        is_proxied: bool = False,
+    ) -> None:
         self._is_proxied = is_proxied
         self.has_close_notify = False
         """Whether the server has ended its data with close_notify."""

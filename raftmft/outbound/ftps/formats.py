@@ -16,37 +16,58 @@ MAX_LINE_BYTES = 4096
 _UNIX_MODE = re.compile(rb"[-dlbcps][-rwxsStTlL]{9}")
 _UNIX_KINDS = {b"-": Kind.FILE, b"d": Kind.DIRECTORY, b"l": Kind.LINK}
 # The size and the date end the columns, whose number varies. Exactly one space precedes the name.
-_UNIX_END = re.compile(rb" (\d{1,18}) +(?:(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) +\d\d? +"
-                       rb"(?:\d\d?:\d\d(?::\d\d)?|\d{4})|\d{4}-\d\d-\d\d \d\d:\d\d) ", re.IGNORECASE)
+_UNIX_END = re.compile(
+    rb" (\d{1,18}) +(?:(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) +\d\d? +"
+    rb"(?:\d\d?:\d\d(?::\d\d)?|\d{4})|\d{4}-\d\d-\d\d \d\d:\d\d) ",
+    re.IGNORECASE,
+)
 # A month in another language looks like an owner, so all columns must be there.
-_UNIX_TRANSLATED = re.compile(rb"\S+ +\d+ +\S+ +\S+ +(\d{1,18}) +(?:\d{0,2}[^\d ]{1,15} +\d\d?|\d\d?\.? +[^\d ]{1,15})"
-                              rb" +(?:\d\d?:\d\d|\d{4}) ")
-_WINDOWS = re.compile(rb"\d{2,4}[-/.]\d\d[-/.]\d{2,4} +\d\d?:\d\d(?: ?[AP]M)? +"
-                      rb"(?:<(DIR|JUNCTION|SYMLINKD?)> +|(\d{1,18}|\d{1,3}(?:[,.]\d{3}){1,5}) )")
-_DATA_SET = re.compile(rb"(?:\S+ +\S+ +(?:\d{4}/\d\d/\d\d|\*\*NONE\*\*) .* (?P<type>PS|PO|DA|IS|VS)(?:-[EL]|U)?"
-                       rb"|(?:\S+ +\S+)? +(?P<group>VSAM|GDG)|(?P<prefix>Pseudo Directory)|Migrated|\S+ +Tape"
-                       rb"|ARCIVE Not Direct Access Device) +(?P<name>\S+)")
+_UNIX_TRANSLATED = re.compile(
+    rb"\S+ +\d+ +\S+ +\S+ +(\d{1,18}) +(?:\d{0,2}[^\d ]{1,15} +\d\d?|\d\d?\.? +[^\d ]{1,15})"
+    rb" +(?:\d\d?:\d\d|\d{4}) "
+)
+_WINDOWS = re.compile(
+    rb"\d{2,4}[-/.]\d\d[-/.]\d{2,4} +\d\d?:\d\d(?: ?[AP]M)? +"
+    rb"(?:<(DIR|JUNCTION|SYMLINKD?)> +|(\d{1,18}|\d{1,3}(?:[,.]\d{3}){1,5}) )"
+)
+_DATA_SET = re.compile(
+    rb"(?:\S+ +\S+ +(?:\d{4}/\d\d/\d\d|\*\*NONE\*\*) .* (?P<type>PS|PO|DA|IS|VS)(?:-[EL]|U)?"
+    rb"|(?:\S+ +\S+)? +(?P<group>VSAM|GDG)|(?P<prefix>Pseudo Directory)|Migrated|\S+ +Tape"
+    rb"|ARCIVE Not Direct Access Device) +(?P<name>\S+)"
+)
 _MEMBERS_HEADING = re.compile(rb" *Name +(?:VV\.MM|Size +TTR) ")
 _MEMBER = re.compile(rb"[A-Z@#$][A-Z0-9@#$]{0,7}(?= |$)")
 _IBM_I = re.compile(rb"(?:\S+ +(?:(\d{1,18}) +\d\d[-/.]\d\d[-/.]\d\d +\d\d:\d\d:\d\d +)?| +)\*([A-Z]+) +(.+)")
-_IBM_I_KINDS = {b"STMF": Kind.FILE, b"DOC": Kind.FILE, b"FILE": Kind.FILE, b"MEM": Kind.FILE, b"DIR": Kind.DIRECTORY,
-                b"DDIR": Kind.DIRECTORY, b"FLR": Kind.DIRECTORY, b"LIB": Kind.DIRECTORY}
-_VMS = re.compile(rb"(\S+;\d{1,5})(?: *$| +(?:\d+(?:/\d+)? +\d\d?-[A-Z]{3}-\d{4} |%|no privilege|insufficient priv))",
-                  re.IGNORECASE)
+_IBM_I_KINDS = {
+    b"STMF": Kind.FILE,
+    b"DOC": Kind.FILE,
+    b"FILE": Kind.FILE,
+    b"MEM": Kind.FILE,
+    b"DIR": Kind.DIRECTORY,
+    b"DDIR": Kind.DIRECTORY,
+    b"FLR": Kind.DIRECTORY,
+    b"LIB": Kind.DIRECTORY,
+}
+_VMS = re.compile(
+    rb"(\S+;\d{1,5})(?: *$| +(?:\d+(?:/\d+)? +\d\d?-[A-Z]{3}-\d{4} |%|no privilege|insufficient priv))", re.IGNORECASE
+)
 _VMS_DIRECTORY = re.compile(rb"\.DIR;1$", re.IGNORECASE)
 _SUMMARY = re.compile(
     rb"(?:total|insgesamt|totale|totaal) +[\d.,]+[KMG]?|(?:Grand )?Total of \d.*|Directory (?:of )?\S*[:\\].*"
     rb"| *\d+ (?:File|Dir)\(s\) .*| *Volume (?:Unit|in drive|Serial) .*"
     rb"|\s+\d+(?:/\d+)? +\d\d?-[A-Z]{3}-\d{4} .*|\s*",  # the columns of a long name in OpenVMS
-    re.IGNORECASE)
+    re.IGNORECASE,
+)
 
 
 def long_listing_of(lines: Sequence[bytes]) -> tuple[list[Listed], list[bytes]]:
     """Returns the entries, and the lines that are neither an entry nor a known heading or total."""
     if lines and _MEMBERS_HEADING.match(lines[0]):
         members = [(_MEMBER.match(line), line) for line in lines[1:]]
-        return ([Listed(name[0], Kind.FILE) for name, _ in members if name],
-                [line for name, line in members if not name])
+        return (
+            [Listed(name[0], Kind.FILE) for name, _ in members if name],
+            [line for name, line in members if not name],
+        )
     found: list[Listed] = []
     unknown = []
     for line in lines:
@@ -70,14 +91,14 @@ def name_of(line: bytes) -> Listed:
 def _unix(line: bytes) -> Listed | None:
     if not _UNIX_MODE.match(line) or not (columns := _UNIX_END.search(line) or _UNIX_TRANSLATED.match(line)):
         return None
-    kind, name = _UNIX_KINDS.get(line[:1], Kind.SPECIAL), line[columns.end():]
+    kind, name = _UNIX_KINDS.get(line[:1], Kind.SPECIAL), line[columns.end() :]
     return Listed(name.partition(b" -> ")[0] if kind == Kind.LINK else name, kind, int(columns[1]))
 
 
 def _windows(line: bytes) -> Listed | None:
     if not (columns := _WINDOWS.match(line)):
         return None
-    name = line[columns.end():]
+    name = line[columns.end() :]
     if columns[2]:
         return Listed(name, Kind.FILE, int(columns[2].translate(None, b",.")))
     return Listed(name, Kind.DIRECTORY if columns[1] == b"DIR" else Kind.LINK)
@@ -112,5 +133,10 @@ def _add_object(found: list[Listed], size: bytes | None, type_name: bytes, name:
             found.pop()
         found.append(Listed(container, Kind.DIRECTORY if slash else Kind.FILE))
     else:
-        found.append(Listed(name.removesuffix(b"/"), _IBM_I_KINDS.get(type_name, Kind.SPECIAL),
-                            int(size) if size and type_name == b"STMF" else None))
+        found.append(
+            Listed(
+                name.removesuffix(b"/"),
+                _IBM_I_KINDS.get(type_name, Kind.SPECIAL),
+                int(size) if size and type_name == b"STMF" else None,
+            )
+        )

@@ -20,11 +20,20 @@ _EMPTY = re.compile(r"no (?:data ?sets|members|entries|objects|matching)|is empt
 _UNREADABLE = re.compile(r"failed to open directory|we were unable to read")  # vsftpd and Pure-FTPd, with the code 226
 # Pure-FTPd is translated when it is compiled, into encodings that depend on the language.
 _TRUNCATED_IN_OTHER_SCRIPTS = (("обрезан", "koi8-r"), ("截短", "gbk"), ("截短", "big5"), ("결과 표시", "euc-kr"))
-_TRUNCATED = re.compile("|".join([
-    r"tr[ou]n[ckq]|too many (?:files|entries)|incomplete|partial list",
-    r"beschr.{1,2}nkt|afrundet|afgekort|avkortet|zkr.{1,2}cen|skrateny|csonk|obci.{1,2}te|shkurtuar|saltmas|t'en file",
-    *(re.escape(word.encode(encoding).decode("latin-1")) for word, legacy in _TRUNCATED_IN_OTHER_SCRIPTS
-      for encoding in (legacy, "utf-8"))]), re.IGNORECASE)
+_TRUNCATED = re.compile(
+    "|".join(
+        [
+            r"tr[ou]n[ckq]|too many (?:files|entries)|incomplete|partial list",
+            r"beschr.{1,2}nkt|afrundet|afgekort|avkortet|zkr.{1,2}cen|skrateny|csonk|obci.{1,2}te|shkurtuar|saltmas|t'en file",
+            *(
+                re.escape(word.encode(encoding).decode("latin-1"))
+                for word, legacy in _TRUNCATED_IN_OTHER_SCRIPTS
+                for encoding in (legacy, "utf-8")
+            ),
+        ]
+    ),
+    re.IGNORECASE,
+)
 _COUNT = re.compile(r"\b([0-9]{1,18}) (?:matches total|(?:files|entries|items) (?:total|listed))", re.IGNORECASE)
 _LINK_TYPES = ("os.unix=slink", "os.unix=symlink", "link")
 
@@ -119,7 +128,7 @@ def without_path(path: bytes, text: str) -> str:
 
 def lines_of(listing: bytes) -> list[bytes]:
     """Returns the lines that are not empty. Some servers end them with LF only, or do not end the last one."""
-    has_crlf = listing[:listing.rfind(b"\n") + 1].endswith(b"\r\n")
+    has_crlf = listing[: listing.rfind(b"\n") + 1].endswith(b"\r\n")
     lines = listing.split(b"\r\n") if has_crlf else [line.removesuffix(b"\r") for line in listing.split(b"\n")]
     return [line for line in lines if line]
 

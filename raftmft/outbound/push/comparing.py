@@ -9,8 +9,9 @@ from contextlib import closing
 from raftmft.outbound.push_link import Source
 
 
-async def is_prefix(pieces: Generator[bytes, None, None], source: Source, *, trusted_bytes: int = 0,
-                    limit_s: float = 0.0) -> bool:
+async def is_prefix(
+    pieces: Generator[bytes, None, None], source: Source, *, trusted_bytes: int = 0, limit_s: float = 0.0
+) -> bool:
     """Whether the content begins with the pieces. Raises what they raise.
 
     If it returns True, `source.position` is the number of bytes that are known to be equal. That is all of them, unless

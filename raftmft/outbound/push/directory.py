@@ -43,6 +43,7 @@ class DirectoryStore(DirectoryRemote):
 
     def make_directories(self, path: bytes) -> None:
         """See Store."""
+
         def work() -> None:
             with self._mount.directory(whole, creates=True):
                 pass
@@ -51,6 +52,7 @@ class DirectoryStore(DirectoryRemote):
 
     def rename(self, path: bytes, target: bytes) -> None:
         """See Store. Both are in the same directory."""
+
         def work() -> None:
             with self._mount.parent(whole) as (directory, name):
                 if self._overwrite:
@@ -62,6 +64,7 @@ class DirectoryStore(DirectoryRemote):
 
     def remove(self, path: bytes) -> None:
         """See Store."""
+
         def work() -> None:
             with self._mount.parent(whole) as (directory, name):
                 os.unlink(name, dir_fd=directory)

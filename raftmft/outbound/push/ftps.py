@@ -14,7 +14,9 @@ class FtpsDelivery(SequentialDelivery[FtpsRemote]):
     async def deliver(self) -> None:
         """See SequentialDelivery."""
         if not can_send(self._target):
-            raise PushError(f"FTP cannot address {shown(self._target)}, which is too long or contains a line break; "
-                            "change to=", final=True)
+            raise PushError(
+                f"FTP cannot address {shown(self._target)}, which is too long or contains a line break; change to=",
+                final=True,
+            )
         self._remote.begin_push()
         await super().deliver()

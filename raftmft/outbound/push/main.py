@@ -69,6 +69,7 @@ class Session(AsyncExitStack):
 
 def main(node: Link) -> None:
     """Carries out the orders that the node sends."""
+
     async def deliver(order: dict[str, Any]) -> None:
         endpoint, size = Endpoint(**order.pop("endpoint")), order.pop("size", 0)
         try:

@@ -113,8 +113,9 @@ class S3Delivery:
         if response.status != 200 or not (size.isascii() and size.isdigit()):
             self._objects.may_omit_conditions = response.status == 404 or self._task.overwrite
             return None
-        return _Existing(int(size[:18]), responses.etag_of(response.headers.get("ETag", "")),
-                         response.headers.get(SCOPE_HEADER, ""))
+        return _Existing(
+            int(size[:18]), responses.etag_of(response.headers.get("ETag", "")), response.headers.get(SCOPE_HEADER, "")
+        )
 
     async def _is_equal(self, existing: _Existing) -> bool:
         pieces = self._objects.content(self._key, existing.etag, existing.size)
@@ -128,8 +129,13 @@ class S3Delivery:
     async def _put(self, content: bytes) -> None:
         self._abort()
         try:
-            response = self._objects.request("PUT", self._key, headers=self._metadata | self._condition, body=content,
-                                             before_last_piece=self._save_closing)
+            response = self._objects.request(
+                "PUT",
+                self._key,
+                headers=self._metadata | self._condition,
+                body=content,
+                before_last_piece=self._save_closing,
+            )
         except RemoteError as error:
             if not isinstance(error, NoAnswer):
                 self._journal.note(Progress())
@@ -148,8 +154,9 @@ class S3Delivery:
         for number in itertools.count(1):
             if number > MAX_PARTS:
                 self._abort()
-                raise PushError(f"the file needs more than {MAX_PARTS} parts, which S3 does not allow; split it",
-                                final=True)
+                raise PushError(
+                    f"the file needs more than {MAX_PARTS} parts, which S3 does not allow; split it", final=True
+                )
             part = uploaded.get(number, Part(number, -1, ""))
             is_aligned = is_aligned and part.size == len(content)
             is_covered = is_aligned and source.position <= earlier.offset
@@ -165,23 +172,28 @@ class S3Delivery:
         return etags
 
     def _send_part(self, upload: str, number: int, content: bytes) -> str:
-        response = self._objects.request("PUT", self._key, query={"partNumber": str(number), "uploadId": upload},
-                                         body=content)
+        response = self._objects.request(
+            "PUT", self._key, query={"partNumber": str(number), "uploadId": upload}, body=content
+        )
         if response.status != 200:
             self._abort()
             raise self._objects.error_of(response, "PUT", self._key)
         return responses.etag_of(response.headers.get("ETag", ""))
 
     async def _complete(self, etags: list[str]) -> None:
-        response = self._objects.complete_upload(self._key, self._journal.progress.temporary, etags, self._condition,
-                                                 self._save_closing)
+        response = self._objects.complete_upload(
+            self._key, self._journal.progress.temporary, etags, self._condition, self._save_closing
+        )
         if responses.code_of(response) == "NoSuchUpload":  # a request that reported an error may have completed it
             raise PushError("the service no longer has the upload; the next attempt checks whether it is complete")
         await self._check_created(response)
 
     def _save_closing(self) -> None:
-        self._journal.save_blocking(replace(self._journal.progress, stage=Stage.CLOSING, offset=self._source.position,
-                                            digest=self._source.digest))
+        self._journal.save_blocking(
+            replace(
+                self._journal.progress, stage=Stage.CLOSING, offset=self._source.position, digest=self._source.digest
+            )
+        )
 
     async def _check_created(self, response: Response) -> None:
         if is_condition_false(response):
@@ -189,8 +201,10 @@ class S3Delivery:
         elif response.status != 200:
             self._abort()
             if response.status == 501 and self._condition and not responses.is_about_encryption(response):
-                raise PushError(f"the service can neither show nor protect an existing {shown(self._target)}; allow "
-                                "s3:GetObject and s3:ListBucket for this key, or set overwrite=yes")
+                raise PushError(
+                    f"the service can neither show nor protect an existing {shown(self._target)}; allow "
+                    "s3:GetObject and s3:ListBucket for this key, or set overwrite=yes"
+                )
             raise self._objects.error_of(response, "PUT", self._key)
 
     def _abort(self) -> None:

@@ -138,8 +138,9 @@ class SequentialDelivery(Generic[StoreT]):
             name = self._task.temporary
             await self._journal.save(Progress(Stage.WRITING, name))  # so that any member can clean up
             await self._write(self._beside(name), 0, Progress(temporary=name))
-        await self._journal.save(Progress(Stage.CLOSING, name, self._source.position, self._source.digest,
-                                          replaced=target.version))
+        await self._journal.save(
+            Progress(Stage.CLOSING, name, self._source.position, self._source.digest, replaced=target.version)
+        )
         await self._rename(self._beside(name))
 
     async def _deliver_in_place(self, target: Found) -> None:
@@ -176,8 +177,12 @@ class SequentialDelivery(Generic[StoreT]):
         source = self._source
         trusted_bytes = min(entry.size, self._sent_bytes) if is_ours else 0
         try:
-            if not await is_prefix(self._remote.read(path, entry), source, trusted_bytes=trusted_bytes,
-                                   limit_s=self._task.timeout_s * push_link.READ_BACK_SHARE):
+            if not await is_prefix(
+                self._remote.read(path, entry),
+                source,
+                trusted_bytes=trusted_bytes,
+                limit_s=self._task.timeout_s * push_link.READ_BACK_SHARE,
+            ):
                 return Comparison(different=True)
             # A read that has ended early says nothing about the rest of the file.
             is_readable = source.position >= entry.size or source.position == trusted_bytes > 0
@@ -237,7 +242,8 @@ class SequentialDelivery(Generic[StoreT]):
             if (stored := self._remote.size_of(path)) not in (None, source.position):
                 raise (CannotResume if offset else FileError)(
                     f"the server has {stored} of the {source.position} bytes of {shown(path)}; check the network "
-                    "and the server's log")
+                    "and the server's log"
+                )
         except FileError:
             if journal.progress.stage == Stage.CLOSING and not self._was_closed:
                 journal.note(sent(Stage.WRITING))
@@ -259,8 +265,9 @@ class SequentialDelivery(Generic[StoreT]):
                 if not pauses:
                     self._remove(temporary)
                     cause = str(error).rpartition("; ")[0]
-                    raise PushError(f"{cause}; set temporary=no to upload directly to the final name", final=True
-                                    ) from None
+                    raise PushError(
+                        f"{cause}; set temporary=no to upload directly to the final name", final=True
+                    ) from None
             await asyncio.sleep(pauses.pop(0))
 
     def _replace_target(self, temporary: bytes) -> None:
@@ -291,8 +298,10 @@ class SequentialDelivery(Generic[StoreT]):
         try:
             self._remote.rename(self._backup, self._target)
         except FileError:
-            raise PushError(f"the old file could not be restored; on the server, rename {self._task.backup} to "
-                            f"{shown(self._target)}") from None
+            raise PushError(
+                f"the old file could not be restored; on the server, rename {self._task.backup} to "
+                f"{shown(self._target)}"
+            ) from None
         self._has_backup = False
 
     def _look_up(self, path: bytes) -> Found:
@@ -306,8 +315,10 @@ class SequentialDelivery(Generic[StoreT]):
         if target.entry and target.entry.is_directory:
             raise PushError(f"{shown(self._target)} is a directory; end to= with a slash to push into it")
         if not (target.entry or target.absent or self._task.overwrite):
-            raise PushError(f"the server does not show whether {shown(self._target)} exists; allow the user to list "
-                            "the directory, or set overwrite=yes")
+            raise PushError(
+                f"the server does not show whether {shown(self._target)} exists; allow the user to list "
+                "the directory, or set overwrite=yes"
+            )
         return target
 
     def _remove(self, path: bytes) -> None:

@@ -25,19 +25,29 @@ def connect(endpoint: Endpoint, on_passed: OnPassed = lambda step, detail: None)
     return dialing.Trust(endpoint).secure(dialing.dial(endpoint, on_passed), on_passed)
 
 
-def post(endpoint: Endpoint, sock: socket.socket, headers: Mapping[str, str],
-         body: bytes | Iterator[network.Buffer], stall_s: float | None = None) -> Response:
+def post(
+    endpoint: Endpoint,
+    sock: socket.socket,
+    headers: Mapping[str, str],
+    body: bytes | Iterator[network.Buffer],
+    stall_s: float | None = None,
+) -> Response:
     """Sends a request whose headers include Content-Length, and closes the socket. Raises RemoteError."""
     server = dialing.server_of(endpoint)
-    headers = {"Host": server.removesuffix(":443" if endpoint.uses_tls else ":80"), "User-Agent": "raftmft",
-               "Connection": "close", **headers}
+    headers = {
+        "Host": server.removesuffix(":443" if endpoint.uses_tls else ":80"),
+        "User-Agent": "raftmft",
+        "Connection": "close",
+        **headers,
+    }
     if endpoint.user:
         headers["Authorization"] = "Basic " + base64.b64encode(f"{endpoint.user}:{endpoint.password}".encode()).decode()
     client = HttpClient(endpoint.host, endpoint.port, lambda: sock, network.unpaced, endpoint.stall_limit_s)
     try:
         with closing(client):
-            return client.request("POST", endpoint.directory, headers, body,
-                                  Limits(MAX_REPLY_BYTES, stall_s, allows_early_reply=True))
+            return client.request(
+                "POST", endpoint.directory, headers, body, Limits(MAX_REPLY_BYTES, stall_s, allows_early_reply=True)
+            )
     except NotHttp as error:
         raise RemoteError(Step.REQUEST, f"{error}; check the port, and whether the URL needs https://") from None
     except network.TransientError as error:

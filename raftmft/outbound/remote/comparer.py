@@ -43,8 +43,9 @@ class Comparer:
         except FileError as error:
             found, refusal = None, error
         differences = set() if found is None else _differences(found, listed)
-        if found is not None and (self._touched == (path, found)
-                                  or all(self._false_differences[field] >= PROOFS for field in differences)):
+        if found is not None and (
+            self._touched == (path, found) or all(self._false_differences[field] >= PROOFS for field in differences)
+        ):
             return found
         again = found
         if refusal is not None or self._confirmed_differences < PROOFS:
@@ -105,5 +106,6 @@ def listed_entry(remote: Remote, path: bytes) -> Entry | None:
 
 def _differences(found: Entry, expected: Entry) -> set[str]:
     ignored = ("name", "mtime") if expected.mtime is None else ("name",)
-    return {field for field in Entry._fields if field not in ignored
-            and getattr(found, field) != getattr(expected, field)}
+    return {
+        field for field in Entry._fields if field not in ignored and getattr(found, field) != getattr(expected, field)
+    }

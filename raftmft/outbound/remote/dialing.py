@@ -20,8 +20,13 @@ MAX_HANDSHAKE_S = 20.0
 SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
 _NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
 _WEAK_CERTIFICATE = (66, 67, 68)  # a small key, a small key of a CA, a weak digest
-_REFUSED_AS_OLD = ("UNSUPPORTED_PROTOCOL", "DH_KEY_TOO_SMALL", "UNSAFE_LEGACY_RENEGOTIATION_DISABLED",
-                   "WRONG_SIGNATURE_TYPE", "LEGACY_SIGALG_DISALLOWED_OR_UNSUPPORTED")
+_REFUSED_AS_OLD = (
+    "UNSUPPORTED_PROTOCOL",
+    "DH_KEY_TOO_SMALL",
+    "UNSAFE_LEGACY_RENEGOTIATION_DISABLED",
+    "WRONG_SIGNATURE_TYPE",
+    "LEGACY_SIGALG_DISALLOWED_OR_UNSUPPORTED",
+)
 _REFUSED_BY_SERVER = ("ALERT_HANDSHAKE_FAILURE", "ALERT_PROTOCOL_VERSION", "ALERT_INSUFFICIENT_SECURITY")
 ALLOW_LEGACY = "give the connection --legacy-algorithms"
 NO_FINGERPRINT = "0" * 64
@@ -36,6 +41,7 @@ def server_of(endpoint: Endpoint) -> str:
 
 def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
     """Connects to the first of the endpoint's addresses that answers. Raises RemoteError."""
+
     def report(sock: socket.socket, address: str) -> socket.socket:
         on_passed(Step.CONNECT, address_text(address, endpoint.port))
         return sock
@@ -105,8 +111,10 @@ class Trust:
                 with memory_file(f"{endpoint.client_certificate}\n{endpoint.key}\n".encode()) as path:
                     self.context.load_cert_chain(path, password=lambda: endpoint.passphrase)
             except (OSError, ValueError):
-                raise RemoteError(Step.LOGIN, "the client certificate cannot be loaded; check that its key and "
-                                              "passphrase belong to it") from None
+                raise RemoteError(
+                    Step.LOGIN,
+                    "the client certificate cannot be loaded; check that its key and passphrase belong to it",
+                ) from None
 
     def secure(self, sock: socket.socket, on_passed: OnPassed, connect: Connect = _shake_hands) -> ssl.SSLSocket:
         """Performs the handshake and verifies the server. Closes the socket if it raises RemoteError.
@@ -137,8 +145,12 @@ class Trust:
         """Returns the fingerprint of a certificate in DER format. Raises RemoteError if another one is pinned."""
         fingerprint = hashlib.sha256(certificate or b"").hexdigest()
         if self._endpoint.fingerprints and fingerprint not in self._endpoint.fingerprints:
-            raise RemoteError(Step.VERIFY, f"the server's certificate is {fingerprint}, not the pinned one; ask the "
-                                           "server's operator before you change the fingerprint", fingerprint)
+            raise RemoteError(
+                Step.VERIFY,
+                f"the server's certificate is {fingerprint}, not the pinned one; ask the "
+                "server's operator before you change the fingerprint",
+                fingerprint,
+            )
         return fingerprint
 
     def _why_untrusted(self, error: ssl.SSLCertVerificationError) -> str:
@@ -150,10 +162,14 @@ class Trust:
         if error.verify_code in (_WRONG_NAME, _WRONG_ADDRESS):
             return f"the server's certificate is not issued for {host}; use a host name that it lists"
         if error.verify_code in _WEAK_CERTIFICATE:
-            return (f"the certificate of {host} is too weak ({error.verify_message}); pin its fingerprint, or "
-                    f"{ALLOW_LEGACY} if a trusted CA has issued it")
-        return (f"the certificate of {host} is not trusted ({error.verify_message.rstrip('.')}); give the CA that "
-                "issued it, or pin its fingerprint")
+            return (
+                f"the certificate of {host} is too weak ({error.verify_message}); pin its fingerprint, or "
+                f"{ALLOW_LEGACY} if a trusted CA has issued it"
+            )
+        return (
+            f"the certificate of {host} is not trusted ({error.verify_message.rstrip('.')}); give the CA that "
+            "issued it, or pin its fingerprint"
+        )
 
     def _handshake_error(self, error: OSError, connect: Connect) -> RemoteError:
         endpoint = self._endpoint
@@ -166,8 +182,11 @@ class Trust:
         cause = "no answer" if isinstance(error, TimeoutError) else reason_of(error)
         may_be_old = not endpoint.allows_legacy_algorithms and not isinstance(error, TimeoutError)
         if may_be_old and (offer := self._legacy_offer(reason, connect)):
-            return RemoteError(Step.HANDSHAKE, f"{server_of(endpoint)} needs old TLS settings; {ALLOW_LEGACY} to "
-                                               f"accept them (it offers {offer}; the handshake failed: {cause})")
+            return RemoteError(
+                Step.HANDSHAKE,
+                f"{server_of(endpoint)} needs old TLS settings; {ALLOW_LEGACY} to "
+                f"accept them (it offers {offer}; the handshake failed: {cause})",
+            )
         advice = "check that the server supports TLS 1.2, and whether it requires a client certificate"
         if not isinstance(error, TimeoutError):
             advice = missing_usage(endpoint.client_certificate) or advice
@@ -180,14 +199,27 @@ class Trust:
         """
         passed: dict[Step, str] = {}
         with suppress(RemoteError):
-            connect(replace(self._endpoint, allows_legacy_algorithms=True, ca="", fingerprints=[NO_FINGERPRINT],
-                            user="", password="", client_certificate="", key="", passphrase=""), passed.__setitem__)
+            connect(
+                replace(
+                    self._endpoint,
+                    allows_legacy_algorithms=True,
+                    ca="",
+                    fingerprints=[NO_FINGERPRINT],
+                    user="",
+                    password="",
+                    client_certificate="",
+                    key="",
+                    passphrase="",
+                ),
+                passed.__setitem__,
+            )
         if Step.HANDSHAKE not in passed:  # the server may insist on the client certificate
             is_old = self._endpoint.client_certificate and reason in _REFUSED_AS_OLD
             return "only outdated versions or parameters" if is_old else ""
         version, _, cipher = passed[Step.HANDSHAKE].partition(", ")
         is_current = version in ("TLSv1.2", "TLSv1.3") and any(
-            cipher == one["name"] for one in self.context.get_ciphers())
+            cipher == one["name"] for one in self.context.get_ciphers()
+        )
         was_refused = reason in _REFUSED_AS_OLD or (reason.endswith(_REFUSED_BY_SERVER) and version != "TLSv1.3")
         return f"{version} with {cipher}" if was_refused or not is_current else ""  # otherwise, the failure has passed
 

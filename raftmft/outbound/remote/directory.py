@@ -21,8 +21,10 @@ from raftmft.outbound.remote.mount import MARKER, Mount, look_up, open_regular, 
 ENTRIES_AT_ONCE = 100
 LINK = "it is a symbolic link, and those in a mounted directory are not followed"
 UNUSABLE_NAME = "the file system lists its name but does not find it, as SMB does with a wrong iocharset"
-_OF_THE_SERVER = re.compile(rb"(?i)\.nfs[0-9a-f]{16,}|[#.@]recycle|\$recycle\.bin|[#.~]snapshots?|\.zfs|"
-                            rb"@recently-snapshot|@eadir|lost\+found|system volume information|dfsrprivate")
+_OF_THE_SERVER = re.compile(
+    rb"(?i)\.nfs[0-9a-f]{16,}|[#.@]recycle|\$recycle\.bin|[#.~]snapshots?|\.zfs|"
+    rb"@recently-snapshot|@eadir|lost\+found|system volume information|dfsrprivate"
+)
 """Deleted files that are still open, recycle bins, snapshots and indexes. A job would take their files again."""
 
 
@@ -39,6 +41,7 @@ class DirectoryRemote:
 
     def check_directory(self) -> str:
         """See Remote."""
+
         def is_writable() -> bool:
             with self._mount.directory(self._directory) as directory:
                 return os.access(".", os.W_OK, dir_fd=directory)
@@ -59,6 +62,7 @@ class DirectoryRemote:
 
     def stat(self, path: bytes) -> Entry | None:
         """See Remote."""
+
         def work() -> Entry | None:
             with self._mount.parent(whole) as (directory, name):
                 return _entry_of(name, look_up(name, directory))
@@ -85,6 +89,7 @@ class DirectoryRemote:
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
+
         def work() -> None:
             with self._unchanged(whole, expected) as (directory, name):
                 os.unlink(name, dir_fd=directory)
@@ -97,8 +102,11 @@ class DirectoryRemote:
         old, new = self._path(path), self._path(target)
 
         def work() -> None:
-            with (self._mount.directory(posixpath.dirname(new), creates=True), self._mount.parent(new) as to,
-                  self._unchanged(old, expected) as source):
+            with (
+                self._mount.directory(posixpath.dirname(new), creates=True),
+                self._mount.parent(new) as to,
+                self._unchanged(old, expected) as source,
+            ):
                 rename_exclusively(*source, *to)
             for one in (new, old):
                 self._mount.sync(posixpath.dirname(one))
@@ -135,8 +143,11 @@ class DirectoryRemote:
 
     def _scan(self, path: bytes) -> Generator[Entry, None, None]:
         missing = set()
-        with (self._mount.directory(path) as directory, opened(b".", os.O_RDONLY, directory) as readable,
-              os.scandir(readable) as found):
+        with (
+            self._mount.directory(path) as directory,
+            opened(b".", os.O_RDONLY, directory) as readable,
+            os.scandir(readable) as found,
+        ):
             for name in (os.fsencode(one.name) for one in found):
                 if name == MARKER or _OF_THE_SERVER.fullmatch(name):
                     continue
@@ -169,8 +180,11 @@ def _ctime_of(found: os.stat_result) -> int:
 
 
 def _require(path: bytes, found: os.stat_result, expected: Entry) -> None:
-    if (found.st_size != expected.size or expected.mtime not in (None, found.st_mtime_ns // 10**9)
-            or expected.ctime_ns not in (0, _ctime_of(found))):
+    if (
+        found.st_size != expected.size
+        or expected.mtime not in (None, found.st_mtime_ns // 10**9)
+        or expected.ctime_ns not in (0, _ctime_of(found))
+    ):
         raise _changed(path)
 
 

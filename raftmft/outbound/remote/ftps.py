@@ -34,8 +34,10 @@ _NO_FILE = ("Could not get file size.", "Can't check for file existence")
 """How vsftpd and Pure-FTPd answer for a missing name."""
 _ZOS_PREFIX = "working directory name prefix"
 """z/OS accepts CWD to any name, which it takes for the beginning of the names of data sets."""
-_LEFT_OUT = {Kind.SPECIAL: checks.SPECIAL_FILE,
-             Kind.NOT_UNDERSTOOD: "this line of the server's listing has an unknown format"}
+_LEFT_OUT = {
+    Kind.SPECIAL: checks.SPECIAL_FILE,
+    Kind.NOT_UNDERSTOOD: "this line of the server's listing has an unknown format",
+}
 
 
 class FtpsRemote:
@@ -91,7 +93,7 @@ class FtpsRemote:
             if start:
                 bounds.count(0, 0)
             self._begin(Step.LIST)
-            yield from self._completed(path, listing.entries[start:start + ENTRIES_PER_BATCH])
+            yield from self._completed(path, listing.entries[start : start + ENTRIES_PER_BATCH])
         if listing.truncated:
             raise listing.truncated
 
@@ -129,8 +131,9 @@ class FtpsRemote:
         elif reply is None:
             is_complete = position == expected.size > 0
         else:
-            is_complete = reply.is_ok and (position == expected.size or data.has_close_notify
-                                           or self._dialect.omits_close_notify)
+            is_complete = reply.is_ok and (
+                position == expected.size or data.has_close_notify or self._dialect.omits_close_notify
+            )
         if is_complete:
             return self._comparer.require_after_read(path, expected, before, position)
         self._comparer.require(path, expected)
@@ -138,8 +141,10 @@ class FtpsRemote:
             raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset")
         answer = f" ({self._control.shown(reply)})" if reply else ""
         amount = f"{position} of the {expected.size}" if position < expected.size else str(position)
-        raise FileError(f"the server sent {amount} bytes of {checks.shown(whole)}{answer}, and the transfer did not "
-                        "end properly; check the network and the server's log")
+        raise FileError(
+            f"the server sent {amount} bytes of {checks.shown(whole)}{answer}, and the transfer did not "
+            "end properly; check the network and the server's log"
+        )
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
@@ -330,8 +335,9 @@ class FtpsRemote:
         if found := next((each for each in listing.entries if each.name == name), None):
             return found
         if listing.truncated:
-            raise FileError(f"the server does not show whether {checks.shown(path)} exists, because "
-                            f"{listing.truncated}")
+            raise FileError(
+                f"the server does not show whether {checks.shown(path)} exists, because {listing.truncated}"
+            )
         if any(each.kind == Kind.NOT_UNDERSTOOD and name in each.name for each in listing.entries):
             return Listed(name, Kind.NOT_UNDERSTOOD)
         return None
@@ -385,7 +391,7 @@ class FtpsRemote:
         lacking = [listed for listed in batch if _lacks_facts(listed) and can_send(paths[listed])]
         names = self._names_of(*(paths[listed] for listed in lacking))
         replies = self._control.ask_all([(verb, name) for name in names for verb in ("SIZE", "MDTM")])
-        answers = {listed: replies[2 * index:2 * index + 2] for index, listed in enumerate(lacking)}
+        answers = {listed: replies[2 * index : 2 * index + 2] for index, listed in enumerate(lacking)}
         for listed in batch:
             if listed in answers:
                 yield self._entry_of(paths[listed], listed, *answers[listed])
@@ -393,8 +399,9 @@ class FtpsRemote:
                 yield Entry(listed.name, True, 0, None)
             else:
                 unusable = "" if can_send(paths[listed]) else "FTP cannot address a name that long or with a line break"
-                yield Entry(listed.name, False, listed.size or 0, listed.mtime,
-                            left_out=_LEFT_OUT.get(listed.kind, unusable))
+                yield Entry(
+                    listed.name, False, listed.size or 0, listed.mtime, left_out=_LEFT_OUT.get(listed.kind, unusable)
+                )
 
     def _entry_of(self, path: bytes, listed: Listed, size_reply: Reply, time_reply: Reply) -> Entry:
         """SIZE and MDTM follow a link, whereas a listing describes the link itself."""

@@ -35,7 +35,8 @@ MAX_REPLY_BYTES = 256 << 10
 MAX_COMMAND_BYTES = 4000
 MAX_PRELIMINARY_REPLIES = 16
 _SESSION_LIMIT = re.compile(
-    r"(?i)(too many|number of|maximum) (allowed |concurrent |simultaneous )?(clients|connections|sessions|users)")
+    r"(?i)(too many|number of|maximum) (allowed |concurrent |simultaneous )?(clients|connections|sessions|users)"
+)
 """ProFTPD and others report this with 530, like a wrong password."""
 MAX_PIPELINED_COMMANDS = 64
 MAX_UNCHECKED_IDLE_S = 5.0
@@ -153,7 +154,7 @@ class Control:
         window = MAX_PIPELINED_COMMANDS if self.is_vsftpd else 1
         replies: list[Reply] = []
         for start in range(0, len(lines), window):
-            for line in (batch := lines[start:start + window]):
+            for line in (batch := lines[start : start + window]):
                 self._send(line)
             replies += [self.final_reply() for _ in batch]
         return replies
@@ -242,7 +243,8 @@ class Control:
         advice = f"check {'the client certificate' if 'certificate' in reason else path}"
         # With TLS 1.3, a refusal of the certificate arrives after the handshake, and a reset may overtake its alert.
         if "alert unsupported certificate" in reason or (
-                self.step == Step.LOGIN and not isinstance(error, TimeoutError)):
+            self.step == Step.LOGIN and not isinstance(error, TimeoutError)
+        ):
             advice = missing_usage(self._endpoint.client_certificate) or advice
         return self.failure(f"the {what} to {dialing.server_of(self._endpoint)} failed: {reason}; {advice}")
 
@@ -280,8 +282,9 @@ class Control:
             raise self.failure(f"{dialing.server_of(self._endpoint)} does not answer in FTP; check the port")
         reply = Reply(int(text[:3]), text[4:])
         if reply.code == 421:
-            raise self.failure(f"the server ended the session ({self.shown(reply)}); try again later, or ask its "
-                               "operator")
+            raise self.failure(
+                f"the server ended the session ({self.shown(reply)}); try again later, or ask its operator"
+            )
         return reply
 
     def _start_tls(self, on_passed: OnPassed) -> None:
@@ -289,11 +292,14 @@ class Control:
             self._read_greeting()
             # Older servers know TLS only by the name SSL. The handshake still requires TLS 1.2.
             if (reply := self.ask("AUTH", b"TLS")).code != 234 and self.ask("AUTH", b"SSL").code not in (234, 334):
-                raise self.failure(f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
-                                   "ask its operator to enable FTPS")
+                raise self.failure(
+                    f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
+                    "ask its operator to enable FTPS"
+                )
         # A new reader discards any plaintext that followed the reply.
-        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed, _connect),
-                                 self._endpoint.stall_limit_s)
+        self._framing = _Framing(
+            self._trust.secure(self._framing.timed.socket, on_passed, _connect), self._endpoint.stall_limit_s
+        )
         if self._endpoint.is_implicit_tls:
             self.step = Step.LOGIN
             self._read_greeting()
@@ -306,8 +312,9 @@ class Control:
                 first_bytes = self._framing.reader.peek()
             except TimeoutError:
                 advice = "" if endpoint.is_implicit_tls else ", and whether the server uses implicit TLS"
-                raise self.failure(f"{dialing.server_of(endpoint)} sends no FTP greeting; check the port{advice}"
-                                   ) from None
+                raise self.failure(
+                    f"{dialing.server_of(endpoint)} sends no FTP greeting; check the port{advice}"
+                ) from None
         if first_bytes.startswith(dialing.SSH_GREETING):
             raise dialing.other_protocol(endpoint, first_bytes, "")
         if not (reply := self.final_reply()).is_ok:
@@ -323,22 +330,28 @@ class Control:
             self._send("PASS " + password.encode(errors="surrogateescape").decode("latin-1"))
             reply = self.final_reply()
         if not reply.is_ok and _SESSION_LIMIT.search(reply.text):
-            raise self.failure(f"the server allows no further session for {user} ({self.shown(reply)}); set the "
-                               "connection's --parallel, or ask its operator")
+            raise self.failure(
+                f"the server allows no further session for {user} ({self.shown(reply)}); set the "
+                "connection's --parallel, or ask its operator"
+            )
         if not reply.is_ok:
             usage = missing_usage(self._endpoint.client_certificate)
             raise (RemoteError if reply.is_temporary else LoginRefused)(
-                self.step, f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "
-                           "password" + f"; also, {usage}" * bool(usage))
+                self.step,
+                f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "
+                "password" + f"; also, {usage}" * bool(usage),
+            )
 
     def _prepare(self) -> None:
         self.ask("PBSZ", b"0")
         if not (reply := self.ask("PROT", b"P")).is_ok:
-            raise self.failure(f"the server does not encrypt data connections ({self.shown(reply)}); ask its operator "
-                               "to allow PROT P")
+            raise self.failure(
+                f"the server does not encrypt data connections ({self.shown(reply)}); ask its operator to allow PROT P"
+            )
         if (reply := self.ask("FEAT")).is_ok:
-            self.features = {word.upper() for line in reply.text.split("\n")[1:-1]
-                             for word in line.removeprefix("211-").split()[:1]}
+            self.features = {
+                word.upper() for line in reply.text.split("\n")[1:-1] for word in line.removeprefix("211-").split()[:1]
+            }
         if "UTF8" in self.features:  # IIS would use the Windows code page
             self.ask("OPTS", b"UTF8 ON")
         if not (reply := self.ask("TYPE", b"I")).is_ok:
@@ -350,15 +363,20 @@ class Control:
         """Dials only the control connection's address. That in a reply may be private, or a third party's."""
         reply = self.ask(verb)
         if not reply.is_ok or not (port := parsing.passive_port(reply.text, is_extended=verb == "EPSV")):
-            raise _NoPassivePort(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
-                                 "passive mode", was_offered=False)
+            raise _NoPassivePort(
+                f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow passive mode",
+                was_offered=False,
+            )
         try:
             return dialer.reach(dialer.Route([self._address], self._endpoint.proxy), self._endpoint.host, port)
         except ProxyError as error:
             raise _NoPassivePort(f"the passive port {port} cannot be reached: {error}", was_offered=True) from None
         except OSError as error:
-            raise _NoPassivePort(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
-                                 "server's range of passive ports in the firewalls", was_offered=True) from None
+            raise _NoPassivePort(
+                f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
+                "server's range of passive ports in the firewalls",
+                was_offered=True,
+            ) from None
 
     def _dial_data(self) -> DataConnection:
         """Some firewalls and servers open only the port of PASV. Once that has been needed, EPSV is not tried again."""
@@ -375,8 +393,14 @@ class Control:
         self.dialect.has_epsv = verb == "EPSV"
         control = self._framing.timed.socket
         assert isinstance(control, ssl.SSLSocket)
-        return DataConnection(sock, self._trust.context, self._endpoint.host, control.session,
-                              self._endpoint.stall_limit_s, is_proxied=bool(self._endpoint.proxy))
+        return DataConnection(
+            sock,
+            self._trust.context,
+            self._endpoint.host,
+            control.session,
+            self._endpoint.stall_limit_s,
+            is_proxied=bool(self._endpoint.proxy),
+        )
 
     def _secure(self, data: DataConnection) -> bool:
         """Returns False if the server closed the data connection first, as some do if they have nothing to send."""
@@ -393,8 +417,10 @@ class Control:
 
     def _check_data_reply(self, reply: Reply) -> None:
         if reply.code in (_NO_DATA_CONNECTION, 426, 521, 522):
-            raise self.failure(f"the data connection failed ({self.shown(reply)}); check the firewalls for the "
-                               "server's passive ports, and the server's log")
+            raise self.failure(
+                f"the data connection failed ({self.shown(reply)}); check the firewalls for the "
+                "server's passive ports, and the server's log"
+            )
 
 
 def can_send(argument: bytes) -> bool:
@@ -408,6 +434,7 @@ def _connect(endpoint: Endpoint, on_passed: OnPassed) -> None:
 
 def _command(verb: str, argument: bytes) -> str:
     if not can_send(argument):
-        raise FileError(f"FTP cannot address {checks.shown(argument)}, which is too long or contains a line break; "
-                        "rename it")
+        raise FileError(
+            f"FTP cannot address {checks.shown(argument)}, which is too long or contains a line break; rename it"
+        )
     return f"{verb} {argument.decode('latin-1')}" if argument else verb

@@ -52,8 +52,14 @@ class Lister:
         real = [each for each in refusals if each.reply.code not in (*UNKNOWN_COMMAND, _BAD_ARGUMENT)]
         if entries is None or (real and not entries):
             raise (real or refusals)[0]
-        return Listing([self._without_directory(listed) for listed in entries
-                        if listed.kind != Kind.SELF and listed.name not in (b"", b".", b"..")], self._truncated)
+        return Listing(
+            [
+                self._without_directory(listed)
+                for listed in entries
+                if listed.kind != Kind.SELF and listed.name not in (b"", b".", b"..")
+            ],
+            self._truncated,
+        )
 
     def _by_facts(self) -> list[Listed] | None:
         dialect = self._control().dialect
@@ -95,8 +101,11 @@ class Lister:
         if len(named) >= len(lines):
             return named
         words = {word for listed in named for word in listed.name.split()[-1:]}
-        return named + [Listed(line, Kind.NOT_UNDERSTOOD) for line in lines
-                        if words.isdisjoint(line.split()[:1] + line.split()[-1:])]
+        return named + [
+            Listed(line, Kind.NOT_UNDERSTOOD)
+            for line in lines
+            if words.isdisjoint(line.split()[:1] + line.split()[-1:])
+        ]
 
     def _without_directory(self, listed: Listed) -> Listed:
         """Some servers list whole paths."""
@@ -112,9 +121,10 @@ class Lister:
             dialect.omits_close_notify = not is_clean and second == listing
             listing = second if is_clean else max(listing, second, key=len)
         if not is_clean and listing and not listing.endswith(b"\n"):
-            listing = listing[:listing.rfind(b"\n") + 1]
+            listing = listing[: listing.rfind(b"\n") + 1]
             self._truncated = self._truncated or checks.truncated(
-                self._path, "it was cut off", "check the network and the server's log")
+                self._path, "it was cut off", "check the network and the server's log"
+            )
         return parsing.lines_of(listing)
 
     def _receive(self, verb: str, argument: bytes) -> tuple[bytes, bool]:
@@ -147,10 +157,15 @@ class Lister:
         if parsing.says_unreadable(text) or (reply.code == 550 and not listing):
             raise Refused(reply)
         if not reply.is_ok and not listing:
-            raise control.failure(f"the listing failed ({control.shown(reply)}); check the firewalls for the server's "
-                                  "passive ports, and the server's log")
+            raise control.failure(
+                f"the listing failed ({control.shown(reply)}); check the firewalls for the server's "
+                "passive ports, and the server's log"
+            )
         if not reply.is_ok or parsing.says_truncated(text, len(parsing.lines_of(bytes(listing)))):
-            advice = ("ask the server's operator to raise the limit, or to move old files out of it" if reply.is_ok
-                      else "check the network and the server's log")
+            advice = (
+                "ask the server's operator to raise the limit, or to move old files out of it"
+                if reply.is_ok
+                else "check the network and the server's log"
+            )
             self._truncated = checks.truncated(self._path, f'the server says "{control.shown(reply)}"', advice)
         return bytes(listing), data.has_close_notify and reply.is_ok

@@ -44,7 +44,8 @@ _ADVICE = {
     **dict.fromkeys((errno.ENOTDIR, errno.EISDIR, errno.ELOOP), "check the path; symbolic links are not followed"),
     **dict.fromkeys(_BAD_NAMES, "the file system may not allow this name"),
     errno.EROFS: "check the mount's options, and ReadWritePaths= of the systemd service",
-    errno.EXDEV: "choose a directory on the same file system"}
+    errno.EXDEV: "choose a directory on the same file system",
+}
 """The errors that concern one file. Any other, such as ESTALE or EIO, is repeated with a new Mount."""
 _T = TypeVar("_T")
 
@@ -82,8 +83,11 @@ class Mount:
             future = self._thread.submit(work)
             self._is_hung = not futures.wait([future], self._limit_s).done
         if self._is_hung:
-            raise Hung(Step.MOUNT, f"{checks.shown(self._root)} has not answered for {self._limit_s:g} s; check the "
-                                   "file server and the mount")
+            raise Hung(
+                Step.MOUNT,
+                f"{checks.shown(self._root)} has not answered for {self._limit_s:g} s; check the "
+                "file server and the mount",
+            )
         try:
             return future.result()
         except FileNotFoundError:
@@ -137,8 +141,10 @@ class Mount:
         self.is_read_only = bool(flags & os.ST_RDONLY)
         self._device, root = os.fstat(self._descriptor).st_dev, checks.shown(self._root)
         if look_up(MARKER, self._descriptor) is None:
-            raise FileError(f"{root} has no marker, so it is probably not mounted; mount it, and then run touch "
-                            f"{root}/{MARKER.decode()} once")
+            raise FileError(
+                f"{root} has no marker, so it is probably not mounted; mount it, and then run touch "
+                f"{root}/{MARKER.decode()} once"
+            )
         above = os.path.realpath(self._root)
         while above != b"/":
             with opened(above, _DIRECTORY) as descriptor:
@@ -146,10 +152,11 @@ class Mount:
             above = os.path.dirname(above)
 
     def _names(self, path: bytes) -> list[bytes]:
-        names = [name for name in path[len(self._root):].split(b"/") if name not in (b"", b".")]
+        names = [name for name in path[len(self._root) :].split(b"/") if name not in (b"", b".")]
         if not (path + b"/").startswith(self._root + b"/") or b".." in names or b"\0" in path:
-            raise BadName(f"{checks.shown(path)} is not within {checks.shown(self._root)}; give a relative path "
-                          "without ..")
+            raise BadName(
+                f"{checks.shown(path)} is not within {checks.shown(self._root)}; give a relative path without .."
+            )
         if any(name.lower().rstrip(b". ") == MARKER for name in names):  # as Windows compares names
             raise BadName(f"the name {MARKER.decode()} is reserved; choose another one")
         return names
@@ -165,8 +172,10 @@ class Mount:
                         os.mkdir(name, self._directory_mode, dir_fd=descriptors[-1])
                 descriptors.append(stack.enter_context(opened(name, _DIRECTORY, descriptors[-1])))
                 if os.fstat(descriptors[-1]).st_dev != self._device:
-                    raise FileError(f"{checks.shown(path)} is another file system, for which the marker proves "
-                                    "nothing; add it to directories in raftmft.toml, and give it a connection")
+                    raise FileError(
+                        f"{checks.shown(path)} is another file system, for which the marker proves "
+                        "nothing; add it to directories in raftmft.toml, and give it a connection"
+                    )
                 _refuse_data_directory(descriptors[-1], path)
             yield descriptors
 
@@ -226,8 +235,9 @@ def _hint(path: bytes) -> str:
 
 def _refuse_data_directory(directory: int, path: bytes) -> None:
     if all(look_up(name, directory) for name in _DATA_DIRECTORY_FILES):
-        raise FileError(f"{checks.shown(path)} is a node's data directory, which no connection may use; choose "
-                        "another directory")
+        raise FileError(
+            f"{checks.shown(path)} is a node's data directory, which no connection may use; choose another directory"
+        )
 
 
 def main(node: Link) -> None:

@@ -30,8 +30,9 @@ Trial = Callable[[Endpoint, socket.socket, OnPassed], None]
 """The steps that follow the connection to an AS2 server (outbound/as2/trial.py)."""
 
 
-def probe(endpoint: Endpoint, logs_in: bool = True, trial: Trial | None = None, *,
-          max_probe_s: float = MAX_PROBE_S) -> dict[str, object]:
+def probe(
+    endpoint: Endpoint, logs_in: bool = True, trial: Trial | None = None, *, max_probe_s: float = MAX_PROBE_S
+) -> dict[str, object]:
     """Returns the result. After `max_probe_s`, it leaves the attempt behind in its thread."""
     passed: dict[Step, str] = {}
     outcomes: list[RemoteError | None] = []
@@ -52,16 +53,27 @@ def probe(endpoint: Endpoint, logs_in: bool = True, trial: Trial | None = None, 
     details = dict(passed)
     steps = [step for step in endpoint.steps if step != Step.RESOLVE]
     next_step = next((step for step in steps if step not in details), steps[-1])
-    error = outcomes[0] if outcomes else RemoteError(
-        next_step, f"the server did not answer within {max_probe_s:.0f} s; check the server and the firewalls")
+    error = (
+        outcomes[0]
+        if outcomes
+        else RemoteError(
+            next_step, f"the server did not answer within {max_probe_s:.0f} s; check the server and the firewalls"
+        )
+    )
     failed = None
     if error:
         is_in_order = isinstance(error, FileError) or endpoint.kind == DIRECTORY
         failed = {"step": next_step if is_in_order else error.step, "text": clipped(str(error), 400)}
-    return {"ok": error is None,
-            "passed": [{"step": step, "detail": clipped(details[step])} for step in steps
-                       if step in details and not (failed and step == failed["step"])],
-            "failed": failed, "presented": error.presented if error else ""}
+    return {
+        "ok": error is None,
+        "passed": [
+            {"step": step, "detail": clipped(details[step])}
+            for step in steps
+            if step in details and not (failed and step == failed["step"])
+        ],
+        "failed": failed,
+        "presented": error.presented if error else "",
+    }
 
 
 def _try_steps(endpoint: Endpoint, passed: dict[Step, str], logs_in: bool, trial: Trial | None) -> None:

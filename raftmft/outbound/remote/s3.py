@@ -132,8 +132,10 @@ class S3Remote:
         if entry.etag and entry.etag == original.etag:
             return True
         # The ETag of a copy differs if either object has parts or is encrypted with KMS.
-        pairs = zip_longest(self._objects.content(key, entry.etag, entry.size),
-                            self._objects.content(original_key, original.etag, original.size))
+        pairs = zip_longest(
+            self._objects.content(key, entry.etag, entry.size),
+            self._objects.content(original_key, original.etag, original.size),
+        )
         return all(first == second for first, second in pairs)
 
     def _source_headers(self, key: str, expected: Entry) -> dict[str, str]:
@@ -141,16 +143,22 @@ class S3Remote:
         return {"x-amz-copy-source": quote(f"/{self._bucket}/{key}", errors="surrogateescape"), **condition}
 
     def _copy(self, old: str, new: str, expected: Entry) -> Response:
-        return self._objects.request("PUT", new, headers=self._source_headers(old, expected) | IF_ABSENT,
-                                     limits=SLOW_LIMITS)
+        return self._objects.request(
+            "PUT", new, headers=self._source_headers(old, expected) | IF_ABSENT, limits=SLOW_LIMITS
+        )
 
     def _copy_in_parts(self, old: str, new: str, expected: Entry) -> Response:
         objects = self._objects
         if next(objects.content(old, expected.etag, expected.size, expected.size), b""):
-            raise FileError(f"{checks.shown(_bytes_of(old))} is larger than the service lists it, so a copy in parts "
-                            "would be incomplete; move it on the server")
-        metadata = {name: value for name, value in objects.request("HEAD", old).headers.items()
-                    if name.lower().startswith(_COPIED_HEADERS) and value.isascii() and value.isprintable()}
+            raise FileError(
+                f"{checks.shown(_bytes_of(old))} is larger than the service lists it, so a copy in parts "
+                "would be incomplete; move it on the server"
+            )
+        metadata = {
+            name: value
+            for name, value in objects.request("HEAD", old).headers.items()
+            if name.lower().startswith(_COPIED_HEADERS) and value.isascii() and value.isprintable()
+        }
         upload = objects.begin_upload(new, metadata)
         part_bytes = max(COPY_PART_BYTES, -(-expected.size // MAX_PARTS))
         is_complete = False
@@ -159,8 +167,13 @@ class S3Remote:
             for number, start in enumerate(range(0, expected.size, part_bytes), 1):
                 last = min(start + part_bytes, expected.size) - 1
                 headers = self._source_headers(old, expected) | {"x-amz-copy-source-range": f"bytes={start}-{last}"}
-                response = objects.request("PUT", new, query={"partNumber": str(number), "uploadId": upload},
-                                           headers=headers, limits=SLOW_LIMITS)
+                response = objects.request(
+                    "PUT",
+                    new,
+                    query={"partNumber": str(number), "uploadId": upload},
+                    headers=headers,
+                    limits=SLOW_LIMITS,
+                )
                 if response.status != 200:
                     return response
                 etags.append(responses.etag_of(responses.field_of(response, "ETag")))
@@ -180,7 +193,7 @@ def _entries_in(page: responses.Page, prefix: str) -> list[Entry]:
     """Services and proxies may normalize a path with "//", "." or "..", so a request for it could hit another key."""
     entries = []
     for below in page.prefixes:
-        name = _bytes_of(below[len(prefix):].removesuffix("/"))
+        name = _bytes_of(below[len(prefix) :].removesuffix("/"))
         reason = f"the keys that begin with {checks.shown(_bytes_of(below))} {_NO_PATH}" if name in _NO_NAMES else ""
         entries.append(Entry(name or b"/", True, 0, None, left_out=reason))
     for listed in page.objects:
@@ -194,4 +207,4 @@ def _entries_in(page: responses.Page, prefix: str) -> list[Entry]:
 
 
 def _entry_of(listed: responses.Listed, prefix: str) -> Entry:
-    return Entry(_bytes_of(listed.key[len(prefix):]), False, listed.size, listed.mtime, listed.etag)
+    return Entry(_bytes_of(listed.key[len(prefix) :]), False, listed.size, listed.mtime, listed.etag)

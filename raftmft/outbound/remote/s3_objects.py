@@ -29,10 +29,22 @@ MAX_PARTS = 10_000
 MAX_PAGES, MAX_PAGES_OF_PARTS = 10_000, 100
 IF_ABSENT = {"If-None-Match": "*"}
 _CONDITIONS = {"If-Match", "If-None-Match"}
-_REFUSALS_OF_OBJECTS = ("AccessDenied", "InvalidObjectState", "InvalidRequest", "InvalidArgument", "KeyTooLongError",
-                        "XMinioInvalidObjectName", "XMinioInvalidResourceName", "MethodNotAllowed")
-_ADVICE = responses.Advice(settings="connection", bucket_is_full="ask its owner to raise the quota",
-                           bucket_in_host="give the endpoint without it", wrong_region="set that as the region")
+_REFUSALS_OF_OBJECTS = (
+    "AccessDenied",
+    "InvalidObjectState",
+    "InvalidRequest",
+    "InvalidArgument",
+    "KeyTooLongError",
+    "XMinioInvalidObjectName",
+    "XMinioInvalidResourceName",
+    "MethodNotAllowed",
+)
+_ADVICE = responses.Advice(
+    settings="connection",
+    bucket_is_full="ask its owner to raise the quota",
+    bucket_in_host="give the endpoint without it",
+    wrong_region="set that as the region",
+)
 
 
 class NoAnswer(RemoteError):
@@ -51,31 +63,66 @@ class Objects:
         self._on_passed = on_passed
         self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
         self._prefix = endpoint.directory.strip("/").encode(errors="surrogateescape")
-        bucket = Bucket(endpoint.uses_tls, endpoint.host, endpoint.port, endpoint.bucket, "",
-                        endpoint.region or DEFAULT_REGION, not endpoint.is_path_style, endpoint.sse,
-                        endpoint.sse_kms_key_id)
+        bucket = Bucket(
+            endpoint.uses_tls,
+            endpoint.host,
+            endpoint.port,
+            endpoint.bucket,
+            "",
+            endpoint.region or DEFAULT_REGION,
+            not endpoint.is_path_style,
+            endpoint.sse,
+            endpoint.sse_kms_key_id,
+        )
         if not (endpoint.user.isascii() and endpoint.user.isprintable()):
             raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
         retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
-        credentials = (Renewing(endpoint.credential_process, _from_node) if endpoint.credential_process else
-                       Credentials(endpoint.user, endpoint.password))
-        self._service = Service(bucket, credentials, self._dial, retrier, _ADVICE,
-                                stall_limit_s=endpoint.stall_limit_s, not_http=self._other_protocol)
+        credentials = (
+            Renewing(endpoint.credential_process, _from_node)
+            if endpoint.credential_process
+            else Credentials(endpoint.user, endpoint.password)
+        )
+        self._service = Service(
+            bucket,
+            credentials,
+            self._dial,
+            retrier,
+            _ADVICE,
+            stall_limit_s=endpoint.stall_limit_s,
+            not_http=self._other_protocol,
+        )
         self._service.needs_md5 = True  # a refusal could look like a request that got no answer
 
     def key_of(self, path: bytes) -> str:
         """Returns the key of a path, which begins at the top of the bucket if it begins with a slash."""
         return checks.joined(self._prefix, path).lstrip(b"/").decode(errors="surrogateescape")
 
-    def request(self, method: str, key: str, *, query: Mapping[str, str] | None = None,
-                headers: Mapping[str, str] | None = None, body: Buffer = b"", limits: Limits = USUAL_LIMITS,
-                before_last_piece: Callable[[], None] | None = None) -> Response:
+    def request(
+        self,
+        method: str,
+        key: str,
+        *,
+        query: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        body: Buffer = b"",
+        limits: Limits = USUAL_LIMITS,
+        before_last_piece: Callable[[], None] | None = None,
+    ) -> Response:
         """Sends a request, and repeats it after temporary failures. Returns any other response, also a refusal.
 
         With `before_last_piece` (see HttpClient), a request without an answer is not repeated, and raises NoAnswer.
         """
-        send = partial(self._service.request, f"{method} {_shown(key)}", method, key, lambda response: response,
-                       query=query, body=body, limits=limits, before_last_piece=before_last_piece)
+        send = partial(
+            self._service.request,
+            f"{method} {_shown(key)}",
+            method,
+            key,
+            lambda response: response,
+            query=query,
+            body=body,
+            limits=limits,
+            before_last_piece=before_last_piece,
+        )
         with self._errors():
             response: Response = send(headers=headers)
             if response.status == 501 and self.may_omit_conditions and headers and headers.keys() & _CONDITIONS:
@@ -96,9 +143,17 @@ class Objects:
         """Yields the keys and further prefixes that begin with `prefix`. Any page may be empty. Raises Truncated."""
         incomplete = partial(checks.truncated, _path_of(prefix or self._endpoint.bucket))
         with self._errors():
-            yield from self._service.pages("list it", prefix, partial(self.error_of, method="GET", key=""),
-                                           needs_sizes=False, max_pages=MAX_PAGES, encoding_type="url", delimiter="/",
-                                           incomplete=incomplete, **options)
+            yield from self._service.pages(
+                "list it",
+                prefix,
+                partial(self.error_of, method="GET", key=""),
+                needs_sizes=False,
+                max_pages=MAX_PAGES,
+                encoding_type="url",
+                delimiter="/",
+                incomplete=incomplete,
+                **options,
+            )
 
     def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
         """Yields an object range by range, up to the length that the responses state. `size` is the listed one.
@@ -118,8 +173,9 @@ class Objects:
                 raise self.error_of(response, "GET", key)
             count = len(response.body)
             # A body that only the end of the connection delimits may have been cut off.
-            is_whole = response.status == 200 and ("Content-Length" in response.headers
-                                                   or "Transfer-Encoding" in response.headers)
+            is_whole = response.status == 200 and (
+                "Content-Length" in response.headers or "Transfer-Encoding" in response.headers
+            )
             first, total = responses.range_of(response) or (0, count if is_whole else size)
             sent_etag = responses.etag_of(response.headers.get("ETag", ""))
             if length not in (None, total) or (etag and sent_etag not in ("", etag)):
@@ -128,9 +184,11 @@ class Objects:
                 raise CannotResume(f"the service does not send {_shown(key)} from an offset")
             has_right_count = count > 0 if total is None else count == min(RANGE_BYTES, total - start)
             if first != start or not has_right_count:
-                raise FileError(f"the service sent a different range of {_shown(key)} than was requested; check any "
-                                "proxy in front of it")
-            yield from (response.body[at:at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
+                raise FileError(
+                    f"the service sent a different range of {_shown(key)} than was requested; check any "
+                    "proxy in front of it"
+                )
+            yield from (response.body[at : at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
             start += count
             length = total
 
@@ -160,14 +218,29 @@ class Objects:
                 break
         return parts
 
-    def complete_upload(self, key: str, upload: str, etags: Sequence[str], headers: Mapping[str, str],
-                        before_last_piece: Callable[[], None] | None = None) -> Response:
+    def complete_upload(
+        self,
+        key: str,
+        upload: str,
+        etags: Sequence[str],
+        headers: Mapping[str, str],
+        before_last_piece: Callable[[], None] | None = None,
+    ) -> Response:
         """Makes the object from its parts. Returns the response, whose status is 200 only on success."""
-        parts = "".join(f'<Part><PartNumber>{number}</PartNumber><ETag>"{escape(etag)}"</ETag></Part>'
-                        for number, etag in enumerate(etags, 1))
+        parts = "".join(
+            f'<Part><PartNumber>{number}</PartNumber><ETag>"{escape(etag)}"</ETag></Part>'
+            for number, etag in enumerate(etags, 1)
+        )
         body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
-        return self.request("POST", key, query={"uploadId": upload}, body=body, limits=SLOW_LIMITS,
-                            headers={"Content-Type": "application/xml", **headers}, before_last_piece=before_last_piece)
+        return self.request(
+            "POST",
+            key,
+            query={"uploadId": upload},
+            body=body,
+            limits=SLOW_LIMITS,
+            headers={"Content-Type": "application/xml", **headers},
+            before_last_piece=before_last_piece,
+        )
 
     def abort_upload(self, key: str, upload: str) -> None:
         """Discards the parts of an upload if the service allows it."""
@@ -185,12 +258,17 @@ class Objects:
         except Unanswered as error:
             raise NoAnswer(self.step, f"{error}; check the service and the network") from None
         except ResponseTooLarge:
-            raise RemoteError(self.step, "the answer is larger than was requested; check that this is an S3 service "
-                                         "that supports ranges") from None
+            raise RemoteError(
+                self.step,
+                "the answer is larger than was requested; check that this is an S3 service that supports ranges",
+            ) from None
 
     def _other_protocol(self) -> RemoteError:
-        return dialing.other_protocol(self._endpoint, dialing.greeting_of(self._endpoint),
-                                      "does not answer in HTTP; check the port, and whether it needs https://")
+        return dialing.other_protocol(
+            self._endpoint,
+            dialing.greeting_of(self._endpoint),
+            "does not answer in HTTP; check the port, and whether it needs https://",
+        )
 
     def _dial(self) -> socket.socket:
         sock = dialing.dial(self._endpoint, self._on_passed)

@@ -34,14 +34,21 @@ from raftmft.outbound.sftp.login import OptionNames, UnknownHostKey, UnusableKey
 from raftmft.text.display import clipped
 
 ENTRIES_PER_BATCH = 500
-NAMES = OptionNames(key_options="the connection's key, passphrase and host key", host_key="the host key",
-                    allow_sha1="give the connection --ssh-rsa", allow_legacy=dialing.ALLOW_LEGACY)
+NAMES = OptionNames(
+    key_options="the connection's key, passphrase and host key",
+    host_key="the host key",
+    allow_sha1="give the connection --ssh-rsa",
+    allow_legacy=dialing.ALLOW_LEGACY,
+)
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 _REFUSED = (asyncssh.SFTPPermissionDenied, asyncssh.SFTPOpUnsupported, asyncssh.SFTPFailure)
 _BROKEN_SESSION = (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.SFTPBadMessage)
 _LONG_NAME = re.compile(rb"([-dlbcps])[-rwxsStT]{9}")
-_TYPES = {b"-": asyncssh.FILEXFER_TYPE_REGULAR, b"d": asyncssh.FILEXFER_TYPE_DIRECTORY,
-          b"l": asyncssh.FILEXFER_TYPE_SYMLINK}
+_TYPES = {
+    b"-": asyncssh.FILEXFER_TYPE_REGULAR,
+    b"d": asyncssh.FILEXFER_TYPE_DIRECTORY,
+    b"l": asyncssh.FILEXFER_TYPE_SYMLINK,
+}
 
 
 class SftpRemote:
@@ -153,8 +160,9 @@ class SftpRemote:
                 self._session.call(lambda: self._sftp.rename(old, new))
             except _NOT_FOUND:
                 self._comparer.require(path, expected)
-                raise FileError(f"the directory {checks.shown(parent)} cannot be created; check the user's rights on "
-                                "the server") from None
+                raise FileError(
+                    f"the directory {checks.shown(parent)} cannot be created; check the user's rights on the server"
+                ) from None
 
     def close(self) -> None:
         """See Remote."""
@@ -172,8 +180,9 @@ class SftpRemote:
         except asyncssh.SFTPError as error:
             is_denied = isinstance(error, asyncssh.SFTPPermissionDenied)
             advice = "check the user's rights on the server" if is_denied else "check the server's log"
-            raise FileError(f"the server refuses to {verb} {checks.shown(path)} ({clipped(error.reason, 80)}); {advice}"
-                            ) from None
+            raise FileError(
+                f"the server refuses to {verb} {checks.shown(path)} ({clipped(error.reason, 80)}); {advice}"
+            ) from None
         except TransientError as error:
             raise RemoteError(step, f"{error}; check the server and the network") from None
 
@@ -183,8 +192,14 @@ class SftpRemote:
             return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified, is_fast=True)
         except UnknownHostKey as error:
             self._on_passed(Step.HANDSHAKE, "the server uses SSH")
-            text = str(error) if endpoint.host_keys else (f"no host key is pinned, and the server has "
-                                                          f"{error.fingerprint}; confirm it with the server's operator")
+            text = (
+                str(error)
+                if endpoint.host_keys
+                else (
+                    f"no host key is pinned, and the server has "
+                    f"{error.fingerprint}; confirm it with the server's operator"
+                )
+            )
             raise RemoteError(Step.VERIFY, text, error.fingerprint) from None
         except CredentialsRefused as error:
             raise LoginRefused(self._step, str(error)) from None
@@ -219,8 +234,9 @@ class SftpRemote:
         except asyncssh.SFTPError as error:
             if not has_entries or isinstance(error, _BROKEN_SESSION):
                 raise
-            raise checks.truncated(path, f"the server ended it with an error ({clipped(error.reason, 80)})",
-                                   "check the server's log") from None
+            raise checks.truncated(
+                path, f"the server ended it with an error ({clipped(error.reason, 80)})", "check the server's log"
+            ) from None
 
     async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> Entry:
         """Asks for the attributes that a listing lacks. If the server does not send them, the listed ones apply."""
@@ -286,10 +302,19 @@ class SftpRemote:
 
 def login_of(endpoint: Endpoint) -> Login:
     """Returns the login of a connection."""
-    return Login(addresses=endpoint.addresses, port=endpoint.port, pins=endpoint.host_keys, user=endpoint.user,
-                 password=endpoint.password, key=endpoint.key, passphrase=endpoint.passphrase,
-                 ssh_rsa=endpoint.allows_ssh_rsa, legacy_algorithms=endpoint.allows_legacy_algorithms,
-                 proxy=endpoint.proxy, host=endpoint.host)
+    return Login(
+        addresses=endpoint.addresses,
+        port=endpoint.port,
+        pins=endpoint.host_keys,
+        user=endpoint.user,
+        password=endpoint.password,
+        key=endpoint.key,
+        passphrase=endpoint.passphrase,
+        ssh_rsa=endpoint.allows_ssh_rsa,
+        legacy_algorithms=endpoint.allows_legacy_algorithms,
+        proxy=endpoint.proxy,
+        host=endpoint.host,
+    )
 
 
 @contextmanager

@@ -32,8 +32,10 @@ def read(remote: Remote, path: bytes, listed: Entry, offset: int = 0) -> Generat
                 if offset and length > listed.size:
                     break
                 if length > listed.size + MAX_UNLISTED_BYTES:
-                    raise WrongLength(f"{shown(path)} has not ended {MAX_UNLISTED_BYTES >> 30} GiB after its listed "
-                                      "size; ask the server's operator, or exclude it from the job's patterns")
+                    raise WrongLength(
+                        f"{shown(path)} has not ended {MAX_UNLISTED_BYTES >> 30} GiB after its listed "
+                        "size; ask the server's operator, or exclude it from the job's patterns"
+                    )
                 yield piece
     except Touched:
         _check_length(path, listed, offset, length)

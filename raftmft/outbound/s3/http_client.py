@@ -62,16 +62,24 @@ class Response:
 class HttpClient:
     """A thread-safe client. `dial` returns a new connection, after the TLS handshake if there is one."""
 
-    def __init__(self, host: str, port: int, dial: Callable[[], socket.socket], pace: Pace,
-                 stall_limit_s: float) -> None:
+    def __init__(
+        self, host: str, port: int, dial: Callable[[], socket.socket], pace: Pace, stall_limit_s: float
+    ) -> None:
         self._server = address_text(host, port)
         self._dial = dial
         self._pace, self._stall_limit_s = pace, stall_limit_s
         self._lock = threading.Lock()
         self._idle: list[tuple[TimedSocket, float]] = []
 
-    def request(self, method: str, target: str, headers: Mapping[str, str], body: Buffer | Iterator[Buffer],
-                limits: Limits, before_last_piece: Callable[[], None] | None = None) -> Response:
+    def request(
+        self,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        body: Buffer | Iterator[Buffer],
+        limits: Limits,
+        before_last_piece: Callable[[], None] | None = None,
+    ) -> Response:
         """Sends one request. Raises TransientError, ResponseTooLarge, and whatever `dial` raises except OSError.
 
         The server cannot have carried out the request before `before_last_piece` has returned.
@@ -119,8 +127,13 @@ class HttpClient:
             else:
                 connection.socket.close()
 
-    def _send(self, connection: TimedSocket, head: bytes, body: Buffer | Iterator[Buffer],
-              before_last_piece: Callable[[], None] | None) -> bool:
+    def _send(
+        self,
+        connection: TimedSocket,
+        head: bytes,
+        body: Buffer | Iterator[Buffer],
+        before_last_piece: Callable[[], None] | None,
+    ) -> bool:
         """Returns False if the server closed the connection first. It may have sent the reason before that."""
         pieces, end = body if isinstance(body, Iterator) else network.pieces(body), bytearray()
         try:

@@ -20,12 +20,26 @@ MAX_CLOCK_SKEW_S = 15 * 60
 """S3 refuses a signature whose time differs by more than this."""
 NOT_S3 = "the answer is not from an S3 service; check the host and the port"
 _TRANSIENT_STATUSES = {408, 429, 500, 502, 503, 504}
-_TRANSIENT_CODES = {"RequestTimeout", "SlowDown", "OperationAborted", "IncompleteBody", "BadDigest",
-                    "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable", "ConditionalRequestConflict",
-                    "ThrottlingException", "KMS.ThrottlingException"}
+_TRANSIENT_CODES = {
+    "RequestTimeout",
+    "SlowDown",
+    "OperationAborted",
+    "IncompleteBody",
+    "BadDigest",
+    "XAmzContentSHA256Mismatch",
+    "InternalError",
+    "ServiceUnavailable",
+    "ConditionalRequestConflict",
+    "ThrottlingException",
+    "KMS.ThrottlingException",
+}
 _FULL = re.compile(r"quota|storage.?full|insufficient.?(storage|capacity)|cap.?exceeded", re.IGNORECASE)
-_PERMISSIONS = {"PUT": "s3:PutObject", "GET": "s3:GetObject and s3:ListBucket", "DELETE": "s3:DeleteObject",
-                "POST": "s3:PutObject"}
+_PERMISSIONS = {
+    "PUT": "s3:PutObject",
+    "GET": "s3:GetObject and s3:ListBucket",
+    "DELETE": "s3:DeleteObject",
+    "POST": "s3:PutObject",
+}
 _ENCRYPTION = re.compile(r"\bkms\b|server.side.encryption", re.IGNORECASE)
 _SSE_OPTIONS = "--s3-sse and --s3-sse-kms-key-id"
 _NUMBER = re.compile(r"[0-9]{1,18}")
@@ -33,14 +47,22 @@ _ETAG = re.compile(r"[!#-~]{0,200}")
 _CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")
 _MALFORMED = "the listing is incomplete or malformed"
 _TOKEN = "the session token is invalid or has expired; give new credentials"
-_STALE_CREDENTIALS = ("ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired", "InvalidAccessKeyId",
-                      "SignatureDoesNotMatch")
+_STALE_CREDENTIALS = (
+    "ExpiredToken",
+    "InvalidToken",
+    "InvalidTokenId",
+    "TokenRefreshRequired",
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+)
 _EXPLANATIONS = {
     "InvalidAccessKeyId": "the service does not know the access key; check the credentials",
     "SignatureDoesNotMatch": "the secret key does not match the access key; check the credentials",
-    "ExpiredToken": _TOKEN, "InvalidToken": _TOKEN, "InvalidTokenId": _TOKEN,
+    "ExpiredToken": _TOKEN,
+    "InvalidToken": _TOKEN,
+    "InvalidTokenId": _TOKEN,
     "InvalidObjectState": "the object is in an archive storage class; restore it there, and exclude the prefix from "
-                          "lifecycle rules",
+    "lifecycle rules",
 }
 
 
@@ -105,9 +127,16 @@ def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
     def size_in(element: ElementTree.Element) -> int:
         return _number_in(element, "Size") if needs_sizes or element.findtext("{*}Size") else 0
 
-    objects = [Listed(key_in(entry, "Key"), size_in(entry), _time_of(entry.findtext("{*}LastModified", "")),
-                      etag_of(entry.findtext("{*}ETag", "")), entry.findtext("{*}StorageClass", ""))
-               for entry in root.iterfind("{*}Contents")]
+    objects = [
+        Listed(
+            key_in(entry, "Key"),
+            size_in(entry),
+            _time_of(entry.findtext("{*}LastModified", "")),
+            etag_of(entry.findtext("{*}ETag", "")),
+            entry.findtext("{*}StorageClass", ""),
+        )
+        for entry in root.iterfind("{*}Contents")
+    ]
     is_truncated = root.findtext("{*}IsTruncated", "").lower()
     if is_truncated not in ("true", "false"):
         raise TransientError(_MALFORMED)
@@ -121,8 +150,10 @@ def parts_of(body: bytes) -> tuple[list[Part], bool]:
     root = _document(body)
     if root is None or _name_of(root) != "ListPartsResult":
         raise TransientError(_MALFORMED)
-    parts = [Part(_number_in(part, "PartNumber"), _number_in(part, "Size"), etag_of(part.findtext("{*}ETag", "")))
-             for part in root.iterfind("{*}Part")]
+    parts = [
+        Part(_number_in(part, "PartNumber"), _number_in(part, "Size"), etag_of(part.findtext("{*}ETag", "")))
+        for part in root.iterfind("{*}Part")
+    ]
     return parts, root.findtext("{*}IsTruncated", "").lower() == "true"
 
 
@@ -152,7 +183,8 @@ def code_of(response: Response) -> str:
 def refuses_credentials(response: Response, method: str) -> bool:
     """Whether newer credentials may be accepted. The answer to HEAD has no body that would give the reason."""
     return (response.status, method) == (400, "HEAD") or (
-        response.status in (400, 403) and code_of(response) in _STALE_CREDENTIALS)
+        response.status in (400, 403) and code_of(response) in _STALE_CREDENTIALS
+    )
 
 
 def is_about_encryption(response: Response) -> bool:
@@ -168,6 +200,7 @@ def field_of(response: Response, name: str) -> str:
 
 def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[str], advice: Advice) -> Exception:
     """Returns the TransientError or PermanentError for a failed request, without any of `secrets` in its text."""
+
     def shown(text: str) -> str:
         for secret in filter(None, secrets):
             text = text.replace(secret, "***")
@@ -194,8 +227,10 @@ def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[
     if region and region != bucket.region and (status < 400 or code.startswith(("Authorization", "IllegalLocation"))):
         return PermanentError(f"the bucket is in the region {shown(region)}; {advice.wrong_region}")
     if status < 400:
-        return PermanentError(f"the service answers with a redirect ({answer}), which is never followed; give the "
-                              "bucket's own endpoint and region")
+        return PermanentError(
+            f"the service answers with a redirect ({answer}), which is never followed; give the "
+            "bucket's own endpoint and region"
+        )
     if code == "AccessDenied":
         detail = "" if message.lower().rstrip(".") in ("", "access denied") else f" ({shown(message)})"
         return PermanentError(f"access is denied; {_advice_for_denial(response, method, bucket, advice)}{detail}")
@@ -205,8 +240,9 @@ def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[
     if not code:
         check = "check the host and the port" + ("" if bucket.is_tls else ", and whether it needs https://")
         return PermanentError(f"the answer ({answer}) is not from an S3 service; {check}")
-    return PermanentError(f"the service answers {answer} ({shown(message)}); check the {advice.settings} and the "
-                          "bucket's settings")
+    return PermanentError(
+        f"the service answers {answer} ({shown(message)}); check the {advice.settings} and the bucket's settings"
+    )
 
 
 def _advice_for_denial(response: Response, method: str, bucket: Bucket, advice: Advice) -> str:

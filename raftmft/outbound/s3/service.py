@@ -50,9 +50,18 @@ class Service:
     That costs three times the CPU of SHA-256, so it is added only after a refusal, unless `needs_md5` is set.
     """
 
-    def __init__(self, bucket: Bucket, credentials: Credentials | Renewing, dial: Callable[[], socket.socket],
-                 retrier: Retrier, advice: responses.Advice, *, pace: Pace = unpaced,
-                 stall_limit_s: float = STALL_LIMIT_S, not_http: Callable[[], Exception] | None = None) -> None:
+    def __init__(
+        self,
+        bucket: Bucket,
+        credentials: Credentials | Renewing,
+        dial: Callable[[], socket.socket],
+        retrier: Retrier,
+        advice: responses.Advice,
+        *,
+        pace: Pace = unpaced,
+        stall_limit_s: float = STALL_LIMIT_S,
+        not_http: Callable[[], Exception] | None = None,
+    ) -> None:
         self.needs_md5 = False
         self._retrier, self._not_http = retrier, not_http
         self._bucket = bucket
@@ -61,9 +70,19 @@ class Service:
         self._used: deque[Credentials] = deque(maxlen=MAX_HIDDEN_CREDENTIALS)
         self._http = HttpClient(bucket.host, bucket.port, dial, pace, stall_limit_s)
 
-    def request(self, action: str, method: str, key: str, read: Callable[[Response], T], *,
-                query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None, body: Buffer = b"",
-                limits: Limits = USUAL_LIMITS, before_last_piece: Callable[[], None] | None = None) -> T:
+    def request(
+        self,
+        action: str,
+        method: str,
+        key: str,
+        read: Callable[[Response], T],
+        *,
+        query: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        body: Buffer = b"",
+        limits: Limits = USUAL_LIMITS,
+        before_last_piece: Callable[[], None] | None = None,
+    ) -> T:
         """Sends a request about an object, or about the bucket if `key` is empty, and returns `read(response)`.
 
         `read` also gets refusals. The request is repeated after temporary failures, and if `read` raises
@@ -116,9 +135,17 @@ class Service:
 
         return self._retrier.run(action, attempt)
 
-    def pages(self, action: str, prefix: str, refusal: Callable[[Response], Exception], *, needs_sizes: bool = True,
-              max_pages: int = MAX_PAGES, incomplete: Callable[[str, str], Exception] | None = None,
-              **options: str) -> Iterator[responses.Page]:
+    def pages(
+        self,
+        action: str,
+        prefix: str,
+        refusal: Callable[[Response], Exception],
+        *,
+        needs_sizes: bool = True,
+        max_pages: int = MAX_PAGES,
+        incomplete: Callable[[str, str], Exception] | None = None,
+        **options: str,
+    ) -> Iterator[responses.Page]:
         """Yields the listing of the keys that begin with `prefix`. Raises `refusal(response)`, or as `request` does.
 
         Any page may be empty, such as one that covers only deleted versions. `options` are added to the query.
@@ -168,28 +195,43 @@ class Service:
             self._used.append(keys)
         return keys
 
-    def _send(self, keys: Credentials, method: str, key: str, query: Mapping[str, str], headers: Mapping[str, str],
-              body: Buffer, limits: Limits, before_last_piece: Callable[[], None]) -> Response:
+    def _send(
+        self,
+        keys: Credentials,
+        method: str,
+        key: str,
+        query: Mapping[str, str],
+        headers: Mapping[str, str],
+        body: Buffer,
+        limits: Limits,
+        before_last_piece: Callable[[], None],
+    ) -> Response:
         bucket = self._bucket
         path = f"/{key}" if bucket.is_virtual else f"/{bucket.name}/{key}" if key else f"/{bucket.name}"
         target = quote(path, errors="surrogateescape")
         if query:
             target += "?" + urlencode(query, quote_via=quote, errors="surrogateescape")
         host = address_text(bucket.host, bucket.port).removesuffix(":443" if bucket.is_tls else ":80")
-        request = AWSRequest(method, f"{'https' if bucket.is_tls else 'http'}://{host}{target}",
-                             {"Host": host, **headers}, body or b"")
+        request = AWSRequest(
+            method, f"{'https' if bucket.is_tls else 'http'}://{host}{target}", {"Host": host, **headers}, body or b""
+        )
         S3SigV4Auth(keys, "s3", bucket.region).add_auth(request)
         # Proxies may change these two, so they are not signed.
-        signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}",
-                  "Accept-Encoding": "identity"}
+        signed = {
+            **dict(request.headers.items()),
+            "User-Agent": f"raftmft/{__version__}",
+            "Accept-Encoding": "identity",
+        }
         return self._http.request(method, target, signed, body, limits, before_last_piece)
 
 
 def _encryption_headers(bucket: Bucket, method: str, query: Mapping[str, str]) -> dict[str, str]:
     """Only PutObject, CopyObject and CreateMultipartUpload take these. S3 refuses them for parts, GET and HEAD."""
     creates_object = (method == "PUT" and "uploadId" not in query) or (method == "POST" and "uploads" in query)
-    headers = {"x-amz-server-side-encryption": bucket.sse,
-               "x-amz-server-side-encryption-aws-kms-key-id": bucket.sse_kms_key_id}
+    headers = {
+        "x-amz-server-side-encryption": bucket.sse,
+        "x-amz-server-side-encryption-aws-kms-key-id": bucket.sse_kms_key_id,
+    }
     return {name: value for name, value in headers.items() if value and creates_object}
 
 

@@ -17,11 +17,20 @@ from raftmft.text.display import clipped
 
 SHA1_RSA, DSA = "ssh-rsa", "ssh-dss"
 MAX_NAMED, MAX_NAME_CHARS = 3, 40
-_HOST_KEYS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "rsa-sha2-512",
-              "rsa-sha2-256")
+_HOST_KEYS = (
+    "ssh-ed25519",
+    "ecdsa-sha2-nistp256",
+    "ecdsa-sha2-nistp384",
+    "ecdsa-sha2-nistp521",
+    "rsa-sha2-512",
+    "rsa-sha2-256",
+)
 _FAST_CIPHERS = ("aes256-gcm@openssh.com", "aes128-gcm@openssh.com")
-_LEGACY_KEY_EXCHANGES = ("diffie-hellman-group14-sha1", "diffie-hellman-group-exchange-sha1",
-                         "diffie-hellman-group1-sha1")
+_LEGACY_KEY_EXCHANGES = (
+    "diffie-hellman-group14-sha1",
+    "diffie-hellman-group-exchange-sha1",
+    "diffie-hellman-group1-sha1",
+)
 _LEGACY_CIPHERS = ("aes256-cbc", "aes192-cbc", "aes128-cbc", "3des-cbc")
 _LEGACY_MACS = ("hmac-sha1", "hmac-sha1-96", "hmac-md5", "hmac-md5-96")
 _KEXINIT_HEADER_BYTES = 17  # the message number and the cookie
@@ -43,6 +52,7 @@ class Algorithms(NamedTuple):
 
 def allowed(*, ssh_rsa: bool = False, legacy: bool = False) -> Algorithms:
     """Returns the algorithms of a login. `legacy` includes `ssh_rsa`."""
+
     def extended(default: list[bytes], old: Iterable[str], supported: list[bytes]) -> list[str]:
         added = [name for name in old if legacy and name.encode() in supported]
         return list(dict.fromkeys([*_decoded(default), *added]))
@@ -51,7 +61,8 @@ def allowed(*, ssh_rsa: bool = False, legacy: bool = False) -> Algorithms:
         extended(kex.get_default_kex_algs(), _LEGACY_KEY_EXCHANGES, kex.get_kex_algs()),
         [*_HOST_KEYS, *[SHA1_RSA] * (ssh_rsa or legacy), *extended([], [DSA], public_key.get_public_key_algs())],
         extended(encryption.get_default_encryption_algs(), _LEGACY_CIPHERS, encryption.get_encryption_algs()),
-        extended(mac.get_default_mac_algs(), _LEGACY_MACS, mac.get_mac_algs()))
+        extended(mac.get_default_mac_algs(), _LEGACY_MACS, mac.get_mac_algs()),
+    )
 
 
 def connect_options(algorithms: Algorithms, *, is_fast: bool) -> dict[str, Any]:
@@ -73,8 +84,9 @@ def offer_in(kexinit: bytes) -> Algorithms:
         key_exchanges, host_keys, ciphers, _, macs = [_decoded(packet.get_namelist()) for _ in range(5)]
     except PacketDecodeError:
         return Algorithms()
-    return Algorithms([name for name in key_exchanges if not name.startswith(_NOT_KEY_EXCHANGES)], host_keys, ciphers,
-                      macs)
+    return Algorithms(
+        [name for name in key_exchanges if not name.startswith(_NOT_KEY_EXCHANGES)], host_keys, ciphers, macs
+    )
 
 
 def unmatched(offer: Algorithms, ours: Algorithms) -> Algorithms:

@@ -52,9 +52,11 @@ class Delivery:
         temporary = self._beside(self._journal.progress.temporary or order.temporary) if order.temporary else b""
         may_have_backup = order.temporary and order.overwrite
         target, leftover, backup, directory = await asyncio.gather(
-            look_up(self._sftp, self._target, strict=not order.overwrite), self._look_up_any(temporary),
+            look_up(self._sftp, self._target, strict=not order.overwrite),
+            self._look_up_any(temporary),
             self._look_up_any(self._backup if may_have_backup else b""),
-            self._look_up_any(posixpath.dirname(self._target)))
+            self._look_up_any(posixpath.dirname(self._target)),
+        )
         self._journal.confirm_session()
         self._has_directory = directory.is_directory
         self._has_backup = backup.present or (was_closed and not backup.absent)
@@ -159,13 +161,17 @@ class Delivery:
         is_written = was_closed
         if leftover.present:
             found = await self._transfer.compare(temporary, leftover.size, written_by_us=bool(progress.temporary))
-            self._journal.note(replace(progress, temporary=posixpath.basename(temporary).decode(),
-                                       replaced=target.version))
+            self._journal.note(
+                replace(progress, temporary=posixpath.basename(temporary).decode(), replaced=target.version)
+            )
             is_written = await self._transfer.resume(temporary, found)
             if is_written and self._journal.progress.stage != Stage.CLOSING:
                 await self._source.seek(leftover.size)
-                self._journal.note(replace(self._journal.progress, stage=Stage.CLOSING, offset=leftover.size,
-                                           digest=self._source.digest))
+                self._journal.note(
+                    replace(
+                        self._journal.progress, stage=Stage.CLOSING, offset=leftover.size, digest=self._source.digest
+                    )
+                )
         if is_written:  # even if it is unchanged: the commit shows that this attempt may still publish the file
             await self._journal.save(self._journal.progress)
         await self._rename(temporary if is_written else await self._write_temporary(target.version))
@@ -217,18 +223,26 @@ class Delivery:
                 self._journal.note(Progress())
                 raise self._conflict(found)
             if leftover.absent and target.present:  # a drop box removes the file whose rename it refuses
-                raise PushError(f"the server refused to replace {shown(self._target)} ({_reason(error)}); retry the "
-                                "event after that file is removed, or try temporary=no", final=True)
+                raise PushError(
+                    f"the server refused to replace {shown(self._target)} ({_reason(error)}); retry the "
+                    "event after that file is removed, or try temporary=no",
+                    final=True,
+                )
             if leftover.absent:
-                raise PushError(f"the rename failed ({_reason(error)}) and the temporary file is missing; if the "
-                                "partner collects files immediately, check that it has this one and set temporary=no",
-                                final=True)
+                raise PushError(
+                    f"the rename failed ({_reason(error)}) and the temporary file is missing; if the "
+                    "partner collects files immediately, check that it has this one and set temporary=no",
+                    final=True,
+                )
             if not pauses or not isinstance(error, asyncssh.SFTPFailure):
                 if self._order.is_reused:  # the server may limit the files of a session
                     raise error
                 await refusal_of(self._sftp.remove(temporary))
-                raise PushError(f"the server refused the rename to {shown(self._target)} ({_reason(error)}); set "
-                                "temporary=no to upload directly to the final name", final=True)
+                raise PushError(
+                    f"the server refused the rename to {shown(self._target)} ({_reason(error)}); set "
+                    "temporary=no to upload directly to the final name",
+                    final=True,
+                )
             await asyncio.sleep(pauses.pop(0))
 
     async def _try_rename(self, temporary: bytes) -> asyncssh.SFTPError | None:
@@ -259,8 +273,10 @@ class Delivery:
 
     async def _restore_backup(self) -> None:
         if error := await refusal_of(self._sftp.rename(self._backup, self._target)):
-            raise PushError(f"the old file could not be restored ({_reason(error)}); on the server, rename "
-                            f"{self._order.backup} to {shown(self._target)}")
+            raise PushError(
+                f"the old file could not be restored ({_reason(error)}); on the server, rename "
+                f"{self._order.backup} to {shown(self._target)}"
+            )
         self._has_backup = False
 
     async def _remove_backup(self) -> None:

@@ -37,8 +37,12 @@ class OptionNames:
     """Empty if the caller cannot allow legacy algorithms."""
 
 
-PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes",
-                         "push through a connection that has --legacy-algorithms")
+PUSH_NAMES = OptionNames(
+    "key=, passphrase= and host_key=",
+    "host_key",
+    "set ssh_rsa=yes",
+    "push through a connection that has --legacy-algorithms",
+)
 
 
 class UnknownHostKey(ServerError):
@@ -92,7 +96,8 @@ def prepare_fork() -> None:
     for module in ("concurrent.futures.thread", "pwd"):
         importlib.import_module(module)
     asyncssh.import_private_key(asyncssh.generate_private_key("ssh-ed25519").export_private_key()).sign(
-        b"", b"ssh-ed25519")
+        b"", b"ssh-ed25519"
+    )
 
 
 def _dial(login: Login) -> socket.socket:
@@ -110,8 +115,14 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
     return pairs
 
 
-async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
-                 on_verified: OnVerified | None = None, is_fast: bool = False) -> asyncssh.SSHClientConnection:
+async def log_in(
+    login: Login,
+    names: OptionNames = PUSH_NAMES,
+    *,
+    dial: Callable[[Login], socket.socket] = _dial,
+    on_verified: OnVerified | None = None,
+    is_fast: bool = False,
+) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises ServerError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
@@ -120,8 +131,11 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
     try:
         known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
         # Testing the primes of an RSA key would take 0.2 CPU seconds at each login. A wrong key is refused anyway.
-        key = asyncssh.import_private_key(login.key + "\n", login.passphrase or None,
-                                          unsafe_skip_rsa_key_validation=True) if login.key else None
+        key = (
+            asyncssh.import_private_key(login.key + "\n", login.passphrase or None, unsafe_skip_rsa_key_validation=True)
+            if login.key
+            else None
+        )
     except ValueError as error:
         raise UnusableKey(f"{error}; check {names.key_options}") from None
     client = _Client(login.pins, on_verified)
@@ -132,14 +146,26 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
     for _ in allowed.host_keys:
         try:
             return await asyncssh.connect(
-                sock=dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
-                server_host_key_algs=wanted, username=login.user, password=login.password or None,
-                client_keys=_key_pairs(key, SHA1_RSA in allowed.host_keys), config=None, agent_path=None, gss_host=None,
-                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S,
-                utf8_decode_errors=tolerance.DECODE_ERRORS, **options)
+                sock=dial(login),
+                client_factory=lambda: client,
+                known_hosts=(known, [], []),
+                server_host_key_algs=wanted,
+                username=login.user,
+                password=login.password or None,
+                client_keys=_key_pairs(key, SHA1_RSA in allowed.host_keys),
+                config=None,
+                agent_path=None,
+                gss_host=None,
+                x509_trusted_certs=None,
+                login_timeout=MAX_SILENCE_S,
+                keepalive_interval=MAX_SILENCE_S,
+                utf8_decode_errors=tolerance.DECODE_ERRORS,
+                **options,
+            )
         except asyncssh.PermissionDenied:
-            raise CredentialsRefused(f"{LOGIN_REFUSED} of {login.user}; check user, key and password"
-                                     f"{_hint_for_key(key, allowed, names)}") from None
+            raise CredentialsRefused(
+                f"{LOGIN_REFUSED} of {login.user}; check user, key and password{_hint_for_key(key, allowed, names)}"
+            ) from None
         except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
             if not shown and (mismatch := _mismatch(client.offer(), allowed, names)):
                 raise ServerError(mismatch) from None
@@ -148,8 +174,9 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
         except asyncssh.DisconnectError as error:  # such as OpenSSH's at MaxAuthTries
             if not _ABOUT_CREDENTIALS.search(error.reason):
                 raise
-            raise CredentialsRefused(f"{LOGIN_REFUSED} of {login.user} ({reason_of(error)}); check user, "
-                                     "key and password") from None
+            raise CredentialsRefused(
+                f"{LOGIN_REFUSED} of {login.user} ({reason_of(error)}); check user, key and password"
+            ) from None
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):
             break
@@ -169,8 +196,10 @@ def _mismatch(offer: Algorithms, allowed: Algorithms, names: OptionNames) -> str
     unsupported = algorithms.unmatched(offer, algorithms.allowed(legacy=True))
     if names.allow_legacy and not any(unsupported):
         return f"the server needs old algorithms; {names.allow_legacy} to accept them (it offers {refused})"
-    return ("the server has no supported algorithm; ask its operator to enable current ones (it offers "
-            f"{unsupported if names.allow_legacy else refused})")
+    return (
+        "the server has no supported algorithm; ask its operator to enable current ones (it offers "
+        f"{unsupported if names.allow_legacy else refused})"
+    )
 
 
 def _hint_for_key(key: asyncssh.SSHKey | None, allowed: Algorithms, names: OptionNames) -> str:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 
-_PIN = re.compile(r"SHA256:[A-Za-z0-9+/]{43}|"
-                  r"(?:ssh-ed25519|ssh-rsa|ssh-dss|ecdsa-sha2-nistp\d+)[ \t]+AAAA[A-Za-z0-9+/]{64,}=*")
+_PIN = re.compile(
+    r"SHA256:[A-Za-z0-9+/]{43}|"
+    r"(?:ssh-ed25519|ssh-rsa|ssh-dss|ecdsa-sha2-nistp\d+)[ \t]+AAAA[A-Za-z0-9+/]{64,}=*"
+)
 
 
 def pins_in(text: str, *, with_dsa: bool = False) -> list[str]:

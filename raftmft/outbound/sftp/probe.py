@@ -34,9 +34,13 @@ async def _probe(order: Order) -> str:
     name = f"the directory {shown(directory)}" if directory else "the home directory"
     if entry.present and not entry.is_directory:
         raise PushError(f"the login succeeded, but {shown(directory)} is not a directory; change to=")
-    state = (f"{name} exists" if entry.present else
-             f"{name} does not exist yet, so a push will try to create it" if entry.absent else
-             f"the server does not allow checking {name}")
+    state = (
+        f"{name} exists"
+        if entry.present
+        else f"{name} does not exist yet, so a push will try to create it"
+        if entry.absent
+        else f"the server does not allow checking {name}"
+    )
     return f"logged in as {order.user}; {state}"
 
 

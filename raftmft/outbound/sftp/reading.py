@@ -20,8 +20,15 @@ from raftmft.outbound import network
 from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, Session, abandon, piece_bytes
 
 
-def read_to_end(session: Session, file: asyncssh.SFTPClientFile, offset: int, reported_size: int, *,
-                end: int = sys.maxsize, pace: network.Pace = network.unpaced) -> Generator[bytes, None, None]:
+def read_to_end(
+    session: Session,
+    file: asyncssh.SFTPClientFile,
+    offset: int,
+    reported_size: int,
+    *,
+    end: int = sys.maxsize,
+    pace: network.Pace = network.unpaced,
+) -> Generator[bytes, None, None]:
     """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as Session does."""
     pending: deque[tuple[Future[bytes], int]] = deque()
     step, requested = piece_bytes(file.read_len), offset
@@ -50,8 +57,9 @@ def read_to_end(session: Session, file: asyncssh.SFTPClientFile, offset: int, re
 
 async def read_range(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
     """Returns `size` bytes, or fewer if the file ends. asyncssh's `read` can also return fewer before the end."""
-    blocks = [(start, min(file.read_len, offset + size - start))
-              for start in range(offset, offset + size, file.read_len)]
+    blocks = [
+        (start, min(file.read_len, offset + size - start)) for start in range(offset, offset + size, file.read_len)
+    ]
     results = await asyncio.gather(*(_read_block(file, *block) for block in blocks), return_exceptions=True)
     parts = []
     for (_, count), result in zip(blocks, results, strict=True):

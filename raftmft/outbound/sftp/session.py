@@ -61,6 +61,7 @@ class Session:
 
     def submit(self, request: Callable[[], Awaitable[T]]) -> Future[T]:
         """Starts a request without waiting for it."""
+
         async def run() -> T:
             try:
                 return await request()
@@ -90,8 +91,14 @@ class Session:
             return future.result()
         except TimeoutError:
             self.close("the server does not answer, or is too slow")
-        except (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.ConnectionLost, BrokenPipeError,
-                ConnectionResetError, concurrent.futures.CancelledError):
+        except (
+            asyncssh.SFTPConnectionLost,
+            asyncssh.SFTPNoConnection,
+            asyncssh.ConnectionLost,
+            BrokenPipeError,
+            ConnectionResetError,
+            concurrent.futures.CancelledError,
+        ):
             self.close()
         except (asyncssh.SFTPBadMessage, ValueError):
             self.close("the server sent a malformed reply")

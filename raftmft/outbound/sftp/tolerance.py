@@ -59,8 +59,10 @@ def accept_any_prompt(connection: Any) -> None:
             packet.get_string()
         prompts = [(packet.get_string(), packet.get_boolean()) for _ in range(packet.get_uint32())]
         may_be_password = b"password" not in connection._auth_methods
-        rewritten = [String("Password:" if may_be_password and not is_shown else text.translate(_AS_ASCII))
-                     + Boolean(is_shown) for text, is_shown in prompts]
+        rewritten = [
+            String("Password:" if may_be_password and not is_shown else text.translate(_AS_ASCII)) + Boolean(is_shown)
+            for text, is_shown in prompts
+        ]
         process(auth, kind, number, SSHPacket(String("") * 3 + UInt32(len(prompts)) + b"".join(rewritten)))
 
     connection._auth._packet_handlers = {MSG_USERAUTH_INFO_REQUEST: process_request}

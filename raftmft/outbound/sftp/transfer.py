@@ -88,8 +88,12 @@ async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = Fals
         if strict or isinstance(error, DISCONNECTED):
             raise
         return Entry()
-    return Entry(present=True, is_directory=attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
-                 size=attributes.size or 0, version=f"{attributes.size} {attributes.mtime}")
+    return Entry(
+        present=True,
+        is_directory=attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
+        size=attributes.size or 0,
+        version=f"{attributes.size} {attributes.mtime}",
+    )
 
 
 class Transfer:

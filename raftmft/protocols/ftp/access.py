@@ -84,9 +84,15 @@ async def password(session: Session, argument: bytes) -> Reply:
     session.passwords += 1
     try:
         with session.control.awaiting_node(lambda: session.host.left_during_login(session.client)):
-            session.user = await log_in(session.authenticator, session.client, _text(name), _text(argument),
-                                        is_tls=stream.is_tls, certificate=stream.peer_certificate,
-                                        is_verified=stream.is_peer_verified)
+            session.user = await log_in(
+                session.authenticator,
+                session.client,
+                _text(name),
+                _text(argument),
+                is_tls=stream.is_tls,
+                certificate=stream.peer_certificate,
+                is_verified=stream.is_peer_verified,
+            )
     except LoginFailed as failure:
         if failure.is_temporary:
             raise CommandFailed(421, str(failure)) from None
@@ -109,5 +115,12 @@ def _text(argument: bytes) -> str:
     return argument.decode("utf-8", "surrogateescape")
 
 
-BEFORE_LOGIN: dict[str, Handler] = {"AUTH": authenticate, "PBSZ": buffer_size, "PROT": protection, "CCC": clear_control,
-                                    "CLNT": client_software, "USER": user, "PASS": password}
+BEFORE_LOGIN: dict[str, Handler] = {
+    "AUTH": authenticate,
+    "PBSZ": buffer_size,
+    "PROT": protection,
+    "CCC": clear_control,
+    "CLNT": client_software,
+    "USER": user,
+    "PASS": password,
+}

@@ -27,8 +27,14 @@ async def _quit(session: Session, argument: bytes) -> Reply:
 
 
 BEFORE_LOGIN: dict[str, Handler] = {**access.BEFORE_LOGIN, **parameters.BEFORE_LOGIN, "HELP": _help, "QUIT": _quit}
-COMMANDS: dict[str, Handler] = {**BEFORE_LOGIN, **parameters.COMMANDS, **names.COMMANDS, **listings.COMMANDS,
-                                **uploads.COMMANDS, **downloads.COMMANDS}
+COMMANDS: dict[str, Handler] = {
+    **BEFORE_LOGIN,
+    **parameters.COMMANDS,
+    **names.COMMANDS,
+    **listings.COMMANDS,
+    **uploads.COMMANDS,
+    **downloads.COMMANDS,
+}
 
 
 async def execute(session: Session, command: Command) -> Reply | None:

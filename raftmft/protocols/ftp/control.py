@@ -38,8 +38,9 @@ def keep_alive(connection: socket.socket, period_s: float) -> None:
 class Control:
     """One control connection. Only one task at a time may wait in its methods, and those raise ConnectionLost."""
 
-    def __init__(self, connection: socket.socket, stream: TlsStream, login_limit_s: float,
-                 timings: ProtocolTimings) -> None:
+    def __init__(
+        self, connection: socket.socket, stream: TlsStream, login_limit_s: float, timings: ProtocolTimings
+    ) -> None:
         self._socket, self.stream, self._timings = connection, stream, timings
         self._parser = CommandParser()
         self._queued: deque[Command] = deque()
@@ -51,8 +52,14 @@ class Control:
         """When the client connected, or the last command arrived or ended."""
 
     @classmethod
-    async def open(cls, connection: socket.socket, login_limit_s: float, keepalive_s: float,
-                   context: ssl.SSLContext | None, timings: ProtocolTimings) -> Control:
+    async def open(
+        cls,
+        connection: socket.socket,
+        login_limit_s: float,
+        keepalive_s: float,
+        context: ssl.SSLContext | None,
+        timings: ProtocolTimings,
+    ) -> Control:
         """Takes over an accepted socket. With a context, it uses implicit TLS. Raises OSError."""
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:  # some clients send ABOR as urgent data

@@ -74,8 +74,11 @@ class DataConnection:
         session, connection = self._session, await self._socket()
         try:
             await self._await_beginning(connection)
-            stream = TlsStream(session.tls.context if session.protects_data else None, max_unsent_bytes=0,
-                               reads_after_reset=session.protects_data)
+            stream = TlsStream(
+                session.tls.context if session.protects_data else None,
+                max_unsent_bytes=0,
+                reads_after_reset=session.protects_data,
+            )
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except BaseException:
             connection.close()
@@ -138,8 +141,11 @@ class DataConnection:
         limit_s = limits.STALL_LIMIT_S if self._direction == UPLOAD else limits.HANDSHAKE_LIMIT_S
         tls, is_checked = self._session.tls, session_reuse.is_checked(self._session)
         try:  # A connection from someone else must not obtain a session that passes for that of the login.
-            await stream.handshake(time.monotonic() + limit_s, defers_tickets=True,
-                                   on_new_session=self._unrelated_context if is_checked else None)
+            await stream.handshake(
+                time.monotonic() + limit_s,
+                defers_tickets=True,
+                on_new_session=self._unrelated_context if is_checked else None,
+            )
         except ConnectionLost as error:
             if not self._has_begun_early and stream.skip_handshake():
                 return

@@ -64,8 +64,15 @@ class ActiveRefused(DataPortError):
 class PassivePort:
     """A port that waits for one client. `advertised` is the IPv4 address for the reply to PASV."""
 
-    def __init__(self, listener: socket.socket, settings: FtpSettings, client: Client, advertised: str, *,
-                 connect_limit_s: float = CONNECT_LIMIT_S) -> None:
+    def __init__(
+        self,
+        listener: socket.socket,
+        settings: FtpSettings,
+        client: Client,
+        advertised: str,
+        *,
+        connect_limit_s: float = CONNECT_LIMIT_S,
+    ) -> None:
         self._listener, self._settings, self._client = listener, settings, client
         self.connect_limit_s = connect_limit_s
         self.port: int = listener.getsockname()[1]
@@ -108,8 +115,12 @@ class PassivePort:
         if parse_host(host) == parse_host(self._client.address):
             return True
         self.outcome = STRANGER
-        _record(self._settings, self._client, STRANGER,
-                f"closed a connection from {parse_host(host)} to its passive port {self.port}")
+        _record(
+            self._settings,
+            self._client,
+            STRANGER,
+            f"closed a connection from {parse_host(host)} to its passive port {self.port}",
+        )
         return False
 
     def take(self, connection: socket.socket, on_forwarded: Callable[[Pump], None] | None = None) -> None:
@@ -119,8 +130,12 @@ class PassivePort:
 
     def _time_out(self) -> None:
         self._release()
-        _record(self._settings, self._client, TIMED_OUT,
-                f"it did not connect to the passive port {self.port}; {self._settings.arrival_advice}")
+        _record(
+            self._settings,
+            self._client,
+            TIMED_OUT,
+            f"it did not connect to the passive port {self.port}; {self._settings.arrival_advice}",
+        )
 
     def _accept_waiting(self) -> None:
         for _ in range(MAX_ACCEPTS_A_TURN):
@@ -143,8 +158,9 @@ class PassivePort:
     def _await_header(self, connection: socket.socket, proxy: str) -> None:
         if len(self._headers) >= MAX_AWAITED_HEADERS:
             self._drop(next(iter(self._headers)), "a load balancer has opened too many connections without a header")
-        timer = self._loop.call_later(PROXY_LIMIT_S, self._drop, connection,
-                                      f"the load balancer {proxy} sent no PROXY header")
+        timer = self._loop.call_later(
+            PROXY_LIMIT_S, self._drop, connection, f"the load balancer {proxy} sent no PROXY header"
+        )
         self._headers[connection] = HeaderReader(), timer
         self._loop.add_reader(connection.fileno(), self._read_header, connection, proxy)
 
@@ -203,8 +219,9 @@ async def pasv_address(settings: FtpSettings, client: Client) -> str:
     return await _ipv4_of(settings.advertised_host(client))
 
 
-def listen_within(allowed: range | tuple[int, ...], settings: FtpSettings, client: Client,
-                  advertised: str) -> PassivePort:
+def listen_within(
+    allowed: range | tuple[int, ...], settings: FtpSettings, client: Client, advertised: str
+) -> PassivePort:
     """Opens one of these passive ports. Raises NoFreePort."""
     ports = share_of(allowed, parse_host(client.address))
     why = "all ports are in use that one client may have"
@@ -217,8 +234,12 @@ def listen_within(allowed: range | tuple[int, ...], settings: FtpSettings, clien
             if error.errno != errno.EADDRINUSE:
                 why = str(error.strerror)
                 break
-    _record(settings, client, EXHAUSTED,
-            f"no port of ftp_passive_ports {port_range_text(settings.passive_ports)} is available ({why})")
+    _record(
+        settings,
+        client,
+        EXHAUSTED,
+        f"no port of ftp_passive_ports {port_range_text(settings.passive_ports)} is available ({why})",
+    )
     raise NoFreePort("No passive port is free; try again.")
 
 
@@ -266,8 +287,9 @@ async def _ipv4_of(host: str) -> str:
             _resolved[host] = address, time.monotonic() + RESOLVED_FOR_S
         try:
             async with asyncio.timeout(RESOLVE_LIMIT_S):
-                found = await asyncio.get_running_loop().getaddrinfo(host, None, family=socket.AF_INET,
-                                                                     type=socket.SOCK_STREAM)
+                found = await asyncio.get_running_loop().getaddrinfo(
+                    host, None, family=socket.AF_INET, type=socket.SOCK_STREAM
+                )
             address = str(found[0][4][0])
         except OSError:
             _unresolved.say("ftp_advertise: %s has no IPv4 address; check the name and this host's DNS settings", host)

@@ -33,9 +33,12 @@ class ConvertedBinary(Refused):
     """The client appears to have converted the line endings of a binary file."""
 
     def __init__(self) -> None:
-        super().__init__(Code.INVALID, "the file is not text, and its line endings appear to have been converted, "
-                                       "because the client sent no TYPE and ASCII mode is FTP's default; use binary "
-                                       "mode (TYPE I)")
+        super().__init__(
+            Code.INVALID,
+            "the file is not text, and its line endings appear to have been converted, "
+            "because the client sent no TYPE and ASCII mode is FTP's default; use binary "
+            "mode (TYPE I)",
+        )
 
 
 class ConversionDetector:

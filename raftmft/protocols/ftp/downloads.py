@@ -52,8 +52,11 @@ async def retrieve(session: Session, argument: bytes) -> Reply:
             if offset < file.size:  # a file whose content is lost gets an error before the client creates its copy
                 await file.load(offset)
             # Clients take a number of bytes in this form for the length, which is not known in ASCII mode.
-            stream = await transfer.connect("Sending the file in ASCII mode" if session.is_ascii
-                                            else f"Sending the file ({file.size - offset} bytes)")
+            stream = await transfer.connect(
+                "Sending the file in ASCII mode"
+                if session.is_ascii
+                else f"Sending the file ({file.size - offset} bytes)"
+            )
             text = ToNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
             await _send(transfer, stream, file, offset, text)
         except (CommandFailed, *FILE_ERRORS):
@@ -74,6 +77,7 @@ async def _send(transfer: Transfer, stream: TlsStream, file: ReadFile, offset: i
 
     A client that knows the size may otherwise close before `close_notify` arrives, and its kernel would send a reset.
     """
+
     async def write(piece: memoryview) -> None:
         nonlocal offset
         data = piece if text is None else text.convert(piece)

@@ -58,9 +58,15 @@ class Entry:
     `dial` returns a new, non-blocking data link, or raises OSError or RaftmftError.
     """
 
-    def __init__(self, pumps: Pumps, control: Pump, settings: FtpSettings, client: Client,
-                 dial: Callable[[], Awaitable[socket.socket]],
-                 listen: Callable[..., Awaitable[PassivePort]] = data_ports.listen) -> None:
+    def __init__(
+        self,
+        pumps: Pumps,
+        control: Pump,
+        settings: FtpSettings,
+        client: Client,
+        dial: Callable[[], Awaitable[socket.socket]],
+        listen: Callable[..., Awaitable[PassivePort]] = data_ports.listen,
+    ) -> None:
         self._pumps, self._control, self._settings, self._client, self._dial = pumps, control, settings, client, dial
         self._listen, self._policies = listen, _policies(client.is_proxied)
         self._data: list[Pump] = []
@@ -98,8 +104,12 @@ class Entry:
                     async with asyncio.timeout(DIAL_LIMIT_S):
                         link = on_failure.enter_context(await self._dial())
                 except (OSError, RaftmftError) as error:
-                    _undialed.say("FTP client %s: cannot reach the member that serves it: %s", self._client.address,
-                                  str(error) or "timed out", extra=fields(address=self._client.address))
+                    _undialed.say(
+                        "FTP client %s: cannot reach the member that serves it: %s",
+                        self._client.address,
+                        str(error) or "timed out",
+                        extra=fields(address=self._client.address),
+                    )
                 else:
                     with suppress(OSError):  # usually, the session is ending
                         keep_alive(link, LINK_KEEPALIVE_S)
@@ -144,8 +154,13 @@ class Entry:
                 loop.remove_reader(link.fileno())
         self._join(link, connection, direction, port.on_forwarded)
 
-    def _join(self, link: socket.socket, connection: socket.socket, direction: bytes = b"",
-              on_forwarded: Callable[[Pump], None] | None = None) -> None:
+    def _join(
+        self,
+        link: socket.socket,
+        connection: socket.socket,
+        direction: bytes = b"",
+        on_forwarded: Callable[[Pump], None] | None = None,
+    ) -> None:
         """`direction` is empty unless the transfer has already begun."""
         policy = self._policies.get(direction)
         try:
@@ -159,8 +174,16 @@ class Entry:
         if len(self._data) >= MAX_DATA_CONNECTIONS:
             self._data.pop(0).close()
         # An ABOR must not be overtaken by the close_notify that would publish the upload.
-        self._data.append(Pump(self._pumps, connection, socket.socket(fileno=link.detach()), policy or _UPLOAD,
-                               choices=None if policy else self._policies, after=self._control,
-                               repeats_choice=on_forwarded is not None))
+        self._data.append(
+            Pump(
+                self._pumps,
+                connection,
+                socket.socket(fileno=link.detach()),
+                policy or _UPLOAD,
+                choices=None if policy else self._policies,
+                after=self._control,
+                repeats_choice=on_forwarded is not None,
+            )
+        )
         if on_forwarded is not None:
             on_forwarded(self._data[-1])

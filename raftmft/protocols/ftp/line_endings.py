@@ -16,8 +16,11 @@ class NotText(Refused):
     """A file that is transferred in ASCII mode contains a NUL byte."""
 
     def __init__(self) -> None:
-        super().__init__(Code.INVALID, "the file is not text, and ASCII mode would damage it; use binary mode "
-                                       f"(TYPE I), or for text with NUL bytes, ask for the option {FTP_NUL_KEY}")
+        super().__init__(
+            Code.INVALID,
+            "the file is not text, and ASCII mode would damage it; use binary mode "
+            f"(TYPE I), or for text with NUL bytes, ask for the option {FTP_NUL_KEY}",
+        )
 
 
 class FromNetwork:

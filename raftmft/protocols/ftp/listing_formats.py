@@ -27,8 +27,12 @@ def facts_line(name: bytes, attrs: FileAttrs, facts: Sequence[str]) -> bytes:
     """Returns an entry of MLSD or MLST with the chosen facts."""
     mode = attrs.mode or 0
     kind = "dir" if stat.S_ISDIR(mode) else "OS.unix=symlink" if stat.S_ISLNK(mode) else "file"
-    values = {"type": kind, "size": attrs.size or 0, "modify": time_text(attrs.mtime),
-              "UNIX.mode": f"{mode & MODE_BITS:04o}"}
+    values = {
+        "type": kind,
+        "size": attrs.size or 0,
+        "modify": time_text(attrs.mtime),
+        "UNIX.mode": f"{mode & MODE_BITS:04o}",
+    }
     shown = [fact for fact in facts if fact != "size" or kind == "file"]
     return "".join(f"{fact}={values[fact]};" for fact in shown).encode() + b" " + name
 

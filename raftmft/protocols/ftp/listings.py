@@ -53,11 +53,16 @@ async def describe(session: Session, argument: bytes) -> Reply:
 async def status(session: Session, argument: bytes) -> Reply:
     """STAT: the state of the session or, with an argument, a listing on the control connection."""
     if not argument:
-        return Reply(211, "Status of this session", [
-            b"Logged in as " + session.files.user.user_bytes,
-            b"TYPE: " + (b"ASCII" if session.is_ascii else b"BINARY"),
-            b"Control connection is " + (b"encrypted" if session.control.stream.is_tls else b"plain text"),
-            b"Data connections are " + (b"encrypted" if session.protects_data else b"plain text")])
+        return Reply(
+            211,
+            "Status of this session",
+            [
+                b"Logged in as " + session.files.user.user_bytes,
+                b"TYPE: " + (b"ASCII" if session.is_ascii else b"BINARY"),
+                b"Control connection is " + (b"encrypted" if session.control.stream.is_tls else b"plain text"),
+                b"Data connections are " + (b"encrypted" if session.protects_data else b"plain text"),
+            ],
+        )
     files = session.host.file_session(session.files.user)
     try:
         await _send_status(session, await _open_ls(session, files, argument, is_long=True))
@@ -181,8 +186,9 @@ async def _each(lines: list[bytes]) -> Lines:
         yield line
 
 
-async def find(files: FileSession, path: bytes, *, follow: bool = True,
-               query: Query = Query.NO_SIZE) -> FileAttrs | None:
+async def find(
+    files: FileSession, path: bytes, *, follow: bool = True, query: Query = Query.NO_SIZE
+) -> FileAttrs | None:
     """Returns the attributes at a path, or None if it leads to nothing that the user may see."""
     try:
         return await files.stat(path, follow=follow, query=query)
@@ -192,5 +198,10 @@ async def find(files: FileSession, path: bytes, *, follow: bool = True,
         return None
 
 
-COMMANDS: dict[str, Handler] = {"LIST": list_long, "NLST": list_names, "MLSD": list_facts, "MLST": describe,
-                                "STAT": status}
+COMMANDS: dict[str, Handler] = {
+    "LIST": list_long,
+    "NLST": list_names,
+    "MLSD": list_facts,
+    "MLST": describe,
+    "STAT": status,
+}

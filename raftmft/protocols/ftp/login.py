@@ -29,8 +29,16 @@ class LoginFailed(Exception):
         self.is_temporary = is_temporary
 
 
-async def log_in(authenticator: Authenticator, client: Client, user: str | bytes, password: str | bytes, *,
-                 is_tls: bool, certificate: bytes | None, is_verified: bool) -> UserSession:
+async def log_in(
+    authenticator: Authenticator,
+    client: Client,
+    user: str | bytes,
+    password: str | bytes,
+    *,
+    is_tls: bool,
+    certificate: bytes | None,
+    is_verified: bool,
+) -> UserSession:
     """Commits a login. Raises LoginFailed. If the call is cancelled, the session is ended as soon as it exists.
 
     `certificate` is the client's certificate in DER format. A text may have undecodable bytes as surrogates.
@@ -38,14 +46,19 @@ async def log_in(authenticator: Authenticator, client: Client, user: str | bytes
     transport = _transport_with(certificate, is_verified=is_verified) if certificate else FtpTransport(is_tls)
     name = composed(_decoded(user)[:MAX_NAME_CHARS])
     try:
-        return await authenticator.log_in_by_ftp(client._replace(software=_decoded(client.software)), name,
-                                                 _decoded(password), transport)
+        return await authenticator.log_in_by_ftp(
+            client._replace(software=_decoded(client.software)), name, _decoded(password), transport
+        )
     except Refused as refusal:
         raise LoginFailed(str(refusal), is_temporary=refusal.code in (Code.LIMIT, Code.STALE_EPOCH)) from None
     except RaftmftError as error:
         if str(error) != Overloaded.TEXT:  # the node logs overload, at a limited rate
-            log.info("the FTP login from %s could not be decided: %s", client.address, error,
-                     extra=fields(address=client.address))
+            log.info(
+                "the FTP login from %s could not be decided: %s",
+                client.address,
+                error,
+                extra=fields(address=client.address),
+            )
         raise LoginFailed("This server cannot accept logins at the moment; try again.", is_temporary=True) from None
 
 

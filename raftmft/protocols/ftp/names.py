@@ -138,7 +138,22 @@ async def file_hash(session: Session, argument: bytes) -> Reply:
 
 
 COMMANDS: dict[str, Handler] = {
-    "PWD": print_directory, "XPWD": print_directory, "CWD": change_directory, "XCWD": change_directory,
-    "CDUP": change_to_parent, "XCUP": change_to_parent, "MKD": make_directory, "XMKD": make_directory,
-    "RMD": remove_directory, "XRMD": remove_directory, "DELE": delete, "RNFR": rename_from, "RNTO": rename_to,
-    "SIZE": size, "MDTM": modification_time, "MFMT": set_modification_time, "SITE": site, "HASH": file_hash}
+    "PWD": print_directory,
+    "XPWD": print_directory,
+    "CWD": change_directory,
+    "XCWD": change_directory,
+    "CDUP": change_to_parent,
+    "XCUP": change_to_parent,
+    "MKD": make_directory,
+    "XMKD": make_directory,
+    "RMD": remove_directory,
+    "XRMD": remove_directory,
+    "DELE": delete,
+    "RNFR": rename_from,
+    "RNTO": rename_to,
+    "SIZE": size,
+    "MDTM": modification_time,
+    "MFMT": set_modification_time,
+    "SITE": site,
+    "HASH": file_hash,
+}

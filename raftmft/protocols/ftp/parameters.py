@@ -18,8 +18,23 @@ async def features(session: Session, argument: bytes) -> Reply:
     """FEAT (RFC 2389)."""
     hashes = ";".join(name + "*" * (name == session.hash_name) for name in HASHES)
     facts = "".join(fact + "*" * (fact in session.facts) + ";" for fact in FACTS)
-    names = ["AUTH TLS", "CLNT", "EPSV", f"HASH {hashes}", "MDTM", "MFMT", f"MLST {facts}", "PASV", "PBSZ", "PROT",
-             "REST STREAM", "SIZE", "TVFS", "UTF8", *["EPRT"] * session.settings.allows_active]
+    names = [
+        "AUTH TLS",
+        "CLNT",
+        "EPSV",
+        f"HASH {hashes}",
+        "MDTM",
+        "MFMT",
+        f"MLST {facts}",
+        "PASV",
+        "PBSZ",
+        "PROT",
+        "REST STREAM",
+        "SIZE",
+        "TVFS",
+        "UTF8",
+        *["EPRT"] * session.settings.allows_active,
+    ]
     return Reply(211, "Features:", [name.encode() for name in sorted(names)])
 
 
@@ -159,5 +174,15 @@ def _check_not_epsv_only(session: Session) -> None:
 
 BEFORE_LOGIN: dict[str, Handler] = {"FEAT": features, "OPTS": options, "SYST": system, "NOOP": do_nothing}
 COMMANDS: dict[str, Handler] = {
-    "ALLO": allocate, "ACCT": superfluous, "TYPE": transfer_type, "MODE": transfer_mode, "STRU": structure,
-    "REST": restart, "ABOR": abort, "PASV": passive, "EPSV": extended_passive, "PORT": active, "EPRT": extended_active}
+    "ALLO": allocate,
+    "ACCT": superfluous,
+    "TYPE": transfer_type,
+    "MODE": transfer_mode,
+    "STRU": structure,
+    "REST": restart,
+    "ABOR": abort,
+    "PASV": passive,
+    "EPSV": extended_passive,
+    "PORT": active,
+    "EPRT": extended_active,
+}

@@ -11,9 +11,23 @@ from raftmft.files.errors import CannotResume, Refused
 from raftmft.files.failures import LOST, message_of, reason_of
 
 _WITHOUT_LINE_BREAKS = bytes.maketrans(b"\r\n\0", b"???")
-_CODES = {"not found": 550, "exists": 550, "permission": 550, "retention": 550, "scan result": 550, "invalid": 550,
-          "name not allowed": 553, "quota": 552, "too large": 552, "no space": 452, "limit": 450, "conflict": 450,
-          "unavailable": 451, LOST: 451, "error": 451}
+_CODES = {
+    "not found": 550,
+    "exists": 550,
+    "permission": 550,
+    "retention": 550,
+    "scan result": 550,
+    "invalid": 550,
+    "name not allowed": 553,
+    "quota": 552,
+    "too large": 552,
+    "no space": 452,
+    "limit": 450,
+    "conflict": 450,
+    "unavailable": 451,
+    LOST: 451,
+    "error": 451,
+}
 """By the reason that the audit log also records (core/audit/kinds.py). Clients repeat a command after 4xx."""
 
 

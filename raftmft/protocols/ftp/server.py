@@ -31,20 +31,34 @@ class FtpServer:
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
         self._host, self._authenticator = host, authenticator
 
-    async def serve(self, accepted: socket.socket, client: Client, settings: FtpSettings, tls: SessionTls, *,
-                    is_implicit: bool, entry: RelayedPorts | None = None) -> None:
+    async def serve(
+        self,
+        accepted: socket.socket,
+        client: Client,
+        settings: FtpSettings,
+        tls: SessionTls,
+        *,
+        is_implicit: bool,
+        entry: RelayedPorts | None = None,
+    ) -> None:
         """Serves a connection until it ends. `tls` must be its own, since it ties data connections to the login."""
         try:
-            control = await Control.open(accepted, client.limit_s, settings.keepalive_s,
-                                         tls.context if is_implicit else None, self._host.timings)
+            control = await Control.open(
+                accepted, client.limit_s, settings.keepalive_s, tls.context if is_implicit else None, self._host.timings
+            )
         except OSError as error:
-            log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
-                      extra=fields(address=client.address))
+            log.debug(
+                "a connection from %s was lost before it could be served: %s",
+                client.address,
+                error,
+                extra=fields(address=client.address),
+            )
             accepted.close()
             self._host.ended_without_login(client)
             return
-        await Connection(Session(self._host, self._authenticator, settings, tls, control, client, entry,
-                                 protects_data=is_implicit)).serve()
+        await Connection(
+            Session(self._host, self._authenticator, settings, tls, control, client, entry, protects_data=is_implicit)
+        ).serve()
 
 
 class Connection:
@@ -88,8 +102,9 @@ class Connection:
             self._is_cut = self._control.stream.is_lost and not self._has_quit
         except Exception:
             about = {"address": self.client.address} if self.session is None else self.session.about
-            log.exception("an FTP session ended because of an internal error; please report this",
-                          extra=fields(**about))
+            log.exception(
+                "an FTP session ended because of an internal error; please report this", extra=fields(**about)
+            )
             self._control.reply_now(Reply(421, "Internal error; see the server's log"))
         finally:
             await self._end()
@@ -118,8 +133,11 @@ class Connection:
         self._state.set_data_port(None)
         if self.session is None:  # it counts as waiting for a login for as long as it is open
             if not self._control.stream.is_tls and self._control.stream.first_byte == TLS_HANDSHAKE:
-                self._state.tls.log("implicit", "the client uses implicit TLS on the port for explicit TLS; set it to "
-                                                "explicit TLS, or let it dial ftp_implicit_port")
+                self._state.tls.log(
+                    "implicit",
+                    "the client uses implicit TLS on the port for explicit TLS; set it to "
+                    "explicit TLS, or let it dial ftp_implicit_port",
+                )
             await self._control.stream.close(limits.LINGER_S)
             self._host.ended_without_login(self.client)
             self._host.disconnected(self, [])

@@ -47,8 +47,13 @@ async def check(session: Session, stream: TlsStream) -> None:
         session.reuse_waivers.add(waiver)
         user, client = session.files.user, session.client
         route = f" through the gateway {client.gateway}" if client.gateway else ""
-        log.info("accepted a data connection without TLS session reuse for %s%s: %s", user.user, route, waiver,
-                 extra=fields(user=user.user, address=client.address, session=user.id))
+        log.info(
+            "accepted a data connection without TLS session reuse for %s%s: %s",
+            user.user,
+            route,
+            waiver,
+            extra=fields(user=user.user, address=client.address, session=user.id),
+        )
 
 
 def _evident_waiver(session: Session, stream: TlsStream) -> str:
@@ -73,8 +78,14 @@ async def _ask_node(session: Session) -> str:
     deadline = time.monotonic() + (0 if required else host.timings.ftp_parallel_login_s)
     while True:
         left_s = deadline - time.monotonic()
-        waiver = await host.ask(WaivesSessionReuse(session.files.user.id, required, session.control.stream.is_tls_1_3,
-                                                   is_final=left_s <= 0 and not session.tls.has_expired))
+        waiver = await host.ask(
+            WaivesSessionReuse(
+                session.files.user.id,
+                required,
+                session.control.stream.is_tls_1_3,
+                is_final=left_s <= 0 and not session.tls.has_expired,
+            )
+        )
         if waiver or left_s <= 0:
             return waiver
         await asyncio.sleep(min(pause_s, left_s))
@@ -93,7 +104,15 @@ def _refusal(session: Session) -> CommandFailed:
         advice = f"which {source} requires; enable that in the client, or run"
     else:
         advice = f"although it did before; check that {gateway} is not compromised, and if the client is at fault, run"
-    tls_failures.log_failure(tls_failures.DATA, session.client.address, "not_resumed", "the client did not resume the "
-                             f"session of its control connection, {advice}: {exempt}", user.user)
-    return CommandFailed(522, "The data connection must reuse the TLS session of the control connection; if this "
-                              f"client cannot, an administrator can allow that with: {exempt}")
+    tls_failures.log_failure(
+        tls_failures.DATA,
+        session.client.address,
+        "not_resumed",
+        f"the client did not resume the session of its control connection, {advice}: {exempt}",
+        user.user,
+    )
+    return CommandFailed(
+        522,
+        "The data connection must reuse the TLS session of the control connection; if this "
+        f"client cannot, an administrator can allow that with: {exempt}",
+    )

@@ -38,11 +38,20 @@ class FtpSettings:
     @classmethod
     def of(cls, config: FtpConfig, count: Callable[[str], None]) -> FtpSettings:
         """Parses what the node has sent, and has validated before."""
-        return cls(config.listen, port_range_of(config.passive_ports), advertised_of(config.advertise),
-                   frozenset(config.own_ports), tuple(map(ipaddress.ip_network, config.trusted_proxies)),
-                   tuple(map(ipaddress.ip_network, config.plain_networks)), config.allows_active,
-                   config.requires_session_reuse, count, config.keepalive_s, config.ascii_allows_nul,
-                   config.lenient_gateways)
+        return cls(
+            config.listen,
+            port_range_of(config.passive_ports),
+            advertised_of(config.advertise),
+            frozenset(config.own_ports),
+            tuple(map(ipaddress.ip_network, config.trusted_proxies)),
+            tuple(map(ipaddress.ip_network, config.plain_networks)),
+            config.allows_active,
+            config.requires_session_reuse,
+            count,
+            config.keepalive_s,
+            config.ascii_allows_nul,
+            config.lenient_gateways,
+        )
 
     def expects_reuse(self, client: Client) -> bool:
         """Whether the client must keep resuming the TLS session of its login once it has done so."""

@@ -134,8 +134,11 @@ class Transfer:
         if not stream.is_tls and session.control.stream.is_tls and not session.has_logged_plain_data:
             session.has_logged_plain_data = True
             user = self.files.user
-            log.info("FTP session %d has logged in with TLS, but transfers data without it (PROT C)", user.id,
-                     extra=fields(**user.about))
+            log.info(
+                "FTP session %d has logged in with TLS, but transfers data without it (PROT C)",
+                user.id,
+                extra=fields(**user.about),
+            )
 
     def _status(self) -> Reply:
         return Reply(213, f"{self.bytes} bytes have been transferred so far")

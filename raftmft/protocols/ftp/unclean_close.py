@@ -16,9 +16,11 @@ from raftmft.wire.worker.ftp import AllowsUncleanClose
 
 GRACE_S = 0.25
 """How long the control connection must outlive the data connection. A nearby host repeats a lost FIN in that time."""
-NOT_ALLOWED = ("the data connection ended without a TLS close_notify, so the file was not published; if this client "
-               "never sends one, an administrator can allow that with "
-               "'raftmft user set {user} --ftp-allow-unclean-close'")
+NOT_ALLOWED = (
+    "the data connection ended without a TLS close_notify, so the file was not published; if this client "
+    "never sends one, an administrator can allow that with "
+    "'raftmft user set {user} --ftp-allow-unclean-close'"
+)
 
 
 async def confirm_empty(session: Session, transfer: Transfer, upload: StreamUpload, announced: int | None) -> None:
@@ -28,8 +30,10 @@ async def confirm_empty(session: Session, transfer: Transfer, upload: StreamUplo
     """
     await transfer.settle(GRACE_S)
     if announced or await upload.affects_content():
-        raise ConnectionLost("the data connection ended without a TLS handshake, so nothing was changed; if the file "
-                             "is meant to be empty, delete the old one first, or update the client")
+        raise ConnectionLost(
+            "the data connection ended without a TLS handshake, so nothing was changed; if the file "
+            "is meant to be empty, delete the old one first, or update the client"
+        )
     if session.control.has_quit:
         raise ConnectionLost("the client sent no TLS handshake, and QUIT before the reply, so nothing was changed")
 
@@ -40,13 +44,16 @@ async def confirm_whole(session: Session, transfer: Transfer, announced: int | N
     `announced` is the size from ALLO. For an upload that resumes at `offset`, it may include the earlier bytes.
     """
     if announced is not None and announced != transfer.bytes and offset + transfer.bytes < announced:
-        raise ConnectionLost(f"the data connection ended without a TLS close_notify after {offset + transfer.bytes} of "
-                             f"the {announced} bytes that ALLO announced, so the file was not published")
+        raise ConnectionLost(
+            f"the data connection ended without a TLS close_notify after {offset + transfer.bytes} of "
+            f"the {announced} bytes that ALLO announced, so the file was not published"
+        )
     user = transfer.files.user.user
     if not await session.host.ask(AllowsUncleanClose(user)):
         await transfer.settle(0)
         raise ConnectionLost(NOT_ALLOWED.format(user=shlex.quote(user)))
     await transfer.settle(GRACE_S)
     if session.control.has_quit:  # as a client does that cleans up after an error
-        raise ConnectionLost("the client sent no TLS close_notify, and QUIT before the reply, so the file was not "
-                             "published")
+        raise ConnectionLost(
+            "the client sent no TLS close_notify, and QUIT before the reply, so the file was not published"
+        )

@@ -44,12 +44,14 @@ async def store_unique(session: Session, argument: bytes) -> Reply:
     stem, extension = arguments.stem_and_extension(argument)
     name = b"%s.%s%s" % (stem, secrets.token_hex(6).encode(), extension)
     session.restart_offset = 0
-    return await _upload(session, session.path(name), CREATE, b"FILE: " + session.shown(name),
-                         sent_name=argument.rpartition(b"/")[2])
+    return await _upload(
+        session, session.path(name), CREATE, b"FILE: " + session.shown(name), sent_name=argument.rpartition(b"/")[2]
+    )
 
 
-async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *,
-                  sent_name: bytes = b"") -> Reply:
+async def _upload(
+    session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *, sent_name: bytes = b""
+) -> Reply:
     offset, session.restart_offset = session.restart_offset, 0
     announced, session.announced_bytes = session.announced_bytes, None
     async with Transfer(session, is_upload=True) as transfer:
@@ -59,8 +61,9 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
         if sent_name not in (b"", b".", b".."):
             await note_sent_name(transfer.files, path, sent_name)
         await repeats.before_upload(session, path, truncates=how.truncate and not offset)
-        async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset,
-                                is_resumable=not session.is_ascii) as upload:
+        async with StreamUpload(
+            transfer.files, path, CONTINUE if offset else how, offset=offset, is_resumable=not session.is_ascii
+        ) as upload:
             try:
                 stream = await transfer.connect(announcement)
             except CommandFailed as failure:
@@ -91,8 +94,13 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
     return Reply(226, f"Stored {transfer.bytes} bytes")
 
 
-async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None,
-                   detector: ConversionDetector | None) -> bool:
+async def _receive(
+    transfer: Transfer,
+    stream: TlsStream,
+    upload: StreamUpload,
+    text: FromNetwork | None,
+    detector: ConversionDetector | None,
+) -> bool:
     """Writes what arrives. Returns False if only `close_notify` is missing, and raises ConnectionLost after a cut."""
     buffer = memoryview(bytearray(PIECE_BYTES))
     stream.is_bulk = is_clean = True

@@ -25,6 +25,7 @@ _OCTET_STRING = b"\x04\x20"
 
 def challenge_context(digests: Mapping[str, bytes]) -> ssl.SSLContext:
     """Returns a context that completes a handshake only for these names. It asks for no client certificate."""
+
     def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> int | None:
         if (name := (name or "").lower()) not in digests:
             return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
@@ -42,12 +43,20 @@ def _context_for(name: str, digest: bytes) -> ssl.SSLContext:
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ACME challenge")])
     certificate = (
         x509.CertificateBuilder(subject, subject, key.public_key(), x509.random_serial_number())
-        .not_valid_before(now - timedelta(days=1)).not_valid_after(now + timedelta(days=7))
+        .not_valid_before(now - timedelta(days=1))
+        .not_valid_after(now + timedelta(days=7))
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
         .add_extension(x509.UnrecognizedExtension(_ACME_IDENTIFIER, _OCTET_STRING + digest), critical=True)
-        .sign(key, hashes.SHA256()))
+        .sign(key, hashes.SHA256())
+    )
     pem = serialization.Encoding.PEM
-    context = base_context(Offer((certificate.public_bytes(pem) + key.private_bytes(
-        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()),)))
+    context = base_context(
+        Offer(
+            (
+                certificate.public_bytes(pem)
+                + key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()),
+            )
+        )
+    )
     context.set_alpn_protocols(["acme-tls/1"])
     return context

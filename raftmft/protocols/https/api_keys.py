@@ -30,9 +30,14 @@ from raftmft.wire.worker.api_keys import CreateApiKey, ListApiKeys, RevokeApiKey
 KEYS = "/api/api-keys"
 _KEY = {"id": INTEGER, "name": TEXT, "created": TIME, "expires": nullable(TIME), "last_used": nullable(TIME)}
 _ERRORS: dict[Code | str, tuple[int, str]] = {
-    Code.BAD_NAME: (400, "invalid"), Code.INVALID: (400, "invalid"), Code.PERMISSION: (403, "permission"),
-    Code.NOT_FOUND: (404, "not_found"), Code.EXISTS: (409, "exists"), Code.LIMIT: (409, "limit"),
-    Code.STALE_CREDENTIAL: (403, "confirmation_required")}
+    Code.BAD_NAME: (400, "invalid"),
+    Code.INVALID: (400, "invalid"),
+    Code.PERMISSION: (403, "permission"),
+    Code.NOT_FOUND: (404, "not_found"),
+    Code.EXISTS: (409, "exists"),
+    Code.LIMIT: (409, "limit"),
+    Code.STALE_CREDENTIAL: (403, "confirmation_required"),
+}
 """The rejections that keep their own text, which the file layer's mapping would replace."""
 _Handler = Callable[[Site, Request, int], Awaitable[Response]]
 
@@ -47,18 +52,45 @@ class NewKey:
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes."""
-    described = partial(operation, tags=["API keys"], security=[{"basic": []}],
-                        description="This needs the user's password. An API key cannot manage API keys.")
+    described = partial(
+        operation,
+        tags=["API keys"],
+        security=[{"basic": []}],
+        description="This needs the user's password. An API key cannot manage API keys.",
+    )
     return [
-        Route("GET", KEYS, partial(_serve, site, _list), described(
-            "List your API keys", {200: answer("The keys.", object_of(api_keys=array_of(object_of(**_KEY))))})),
-        Route("POST", KEYS, partial(_serve, site, _create), described(
-            "Create an API key", {201: answer("The key. It cannot be shown again.", object_of(**_KEY, key=TEXT)),
-                                  409: "The name is in use, or the user has too many keys.",
-                                  413: "The body is too large."}, body=NewKey)),
-        Route("DELETE", KEYS + "/{id}", partial(_serve, site, _revoke), described(
-            "Revoke an API key", {204: "The key was revoked."},
-            parameters=[parameter("id", "path", "The key's id.", INTEGER)])),
+        Route(
+            "GET",
+            KEYS,
+            partial(_serve, site, _list),
+            described(
+                "List your API keys", {200: answer("The keys.", object_of(api_keys=array_of(object_of(**_KEY))))}
+            ),
+        ),
+        Route(
+            "POST",
+            KEYS,
+            partial(_serve, site, _create),
+            described(
+                "Create an API key",
+                {
+                    201: answer("The key. It cannot be shown again.", object_of(**_KEY, key=TEXT)),
+                    409: "The name is in use, or the user has too many keys.",
+                    413: "The body is too large.",
+                },
+                body=NewKey,
+            ),
+        ),
+        Route(
+            "DELETE",
+            KEYS + "/{id}",
+            partial(_serve, site, _revoke),
+            described(
+                "Revoke an API key",
+                {204: "The key was revoked."},
+                parameters=[parameter("id", "path", "The key's id.", INTEGER)],
+            ),
+        ),
     ]
 
 

@@ -20,8 +20,10 @@ MAX_AGE_S = 1.0
 """How long a worker reuses the node's answer. This bounds the node's work for anonymous requests."""
 LOGO_HEADERS = {
     "content-security-policy": "default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'; "
-                               "sandbox",
-    "content-disposition": "attachment", "cache-control": "no-cache"}
+    "sandbox",
+    "content-disposition": "attachment",
+    "cache-control": "no-cache",
+}
 
 
 def routes(site: Site) -> list[Route]:
@@ -43,8 +45,9 @@ class CachedBranding:
         """Returns the name, the logo's address (which changes with the logo) or null, and the offer of resets."""
         branding = await self._current()
         logo = f"/logo?v={branding.logo_sha256[:16]}" if branding.logo_sha256 else None
-        return json_response({"name": branding.name or DEFAULT_NAME, "logo": logo,
-                              "password_reset": branding.has_password_reset})
+        return json_response(
+            {"name": branding.name or DEFAULT_NAME, "logo": logo, "password_reset": branding.has_password_reset}
+        )
 
     async def logo(self, request: Request) -> Response:
         """Returns the logo."""

@@ -18,8 +18,10 @@ from raftmft.protocols.https.http.routing import Handler
 from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.https_clients import NoteChallenge, TakeChallenge
 
-EXHAUSTED = ("the upload had content before the Basic challenge, but is empty now; the client cannot read its file "
-             "twice, so send the Authorization header with the first request")
+EXHAUSTED = (
+    "the upload had content before the Basic challenge, but is empty now; the client cannot read its file "
+    "twice, so send the Authorization header with the first request"
+)
 
 
 async def guarded(host: Host, handle: Handler, request: Request) -> Response | None:
@@ -46,8 +48,9 @@ async def guarded(host: Host, handle: Handler, request: Request) -> Response | N
 def _may_be_stream(request: Request) -> bool:
     """A stream is chunked, but a proxy may give it a length. Python and Node are then recognized by their headers."""
     headers = request.headers
-    is_python_or_node = (headers.get("accept-encoding") == "identity"
-                         or Guess.CANNOT_REPEAT_BODY.applies_to(request.client.software))
+    is_python_or_node = headers.get("accept-encoding") == "identity" or Guess.CANNOT_REPEAT_BODY.applies_to(
+        request.client.software
+    )
     may_be_proxied = "x-forwarded-for" in headers or request.is_last  # by default, nginx reuses no connection
     return request.content_length is None or (is_python_or_node and may_be_proxied)
 

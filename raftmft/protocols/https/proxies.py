@@ -53,9 +53,12 @@ class ReverseProxies:
             request.client = request.client._replace(address=self._client_in(request.headers[HEADER], peer))
             await self._admit(request)
         elif is_trusted and _may_log_in(request):  # unlike a health check
-            self._misconfigured.say("%s is in https.trusted_proxies but sends no X-Forwarded-For, so its clients share "
-                                    "its address and are never banned; configure it to send that header", peer,
-                                    extra=fields(address=peer))
+            self._misconfigured.say(
+                "%s is in https.trusted_proxies but sends no X-Forwarded-For, so its clients share "
+                "its address and are never banned; configure it to send that header",
+                peer,
+                extra=fields(address=peer),
+            )
         try:
             return await self._handle(request)
         except HttpError as error:
@@ -74,10 +77,18 @@ class ReverseProxies:
             if not self._is_trusted(host):
                 break
         if host is None:  # the proxy's own address could have rights that the client lacks
-            self._misconfigured.say("refused a request from the reverse proxy %s: X-Forwarded-For has %.64r instead of "
-                                    "the client's IP address", peer, entry, extra=fields(address=peer))
-            raise HttpError(400, "the reverse proxy has not put your IP address into X-Forwarded-For; tell the "
-                                 "server's administrator", "invalid")
+            self._misconfigured.say(
+                "refused a request from the reverse proxy %s: X-Forwarded-For has %.64r instead of "
+                "the client's IP address",
+                peer,
+                entry,
+                extra=fields(address=peer),
+            )
+            raise HttpError(
+                400,
+                "the reverse proxy has not put your IP address into X-Forwarded-For; tell the server's administrator",
+                "invalid",
+            )
         return f"[{host}]:0" if host.version == 6 else f"{host}:0"
 
     async def _admit(self, request: Request) -> None:
@@ -99,9 +110,12 @@ class ReverseProxies:
             await asyncio.sleep(wait_s)
 
     async def _report_unlisted(self, peer: str) -> None:
-        self._unlisted.say("a refused login from %s had X-Forwarded-For, which was ignored; if that address is your "
-                           "own reverse proxy, add it to https.trusted_proxies, or a ban will block all its clients",
-                           peer, extra=fields(address=peer))
+        self._unlisted.say(
+            "a refused login from %s had X-Forwarded-For, which was ignored; if that address is your "
+            "own reverse proxy, add it to https.trusted_proxies, or a ban will block all its clients",
+            peer,
+            extra=fields(address=peer),
+        )
         with suppress(RaftmftError):
             await self._host.ask(ReportUnlistedProxy(peer))
 

@@ -64,14 +64,24 @@ class HttpsServer:
             stream = TlsStream(self._context_for(offers.usual))
             await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, accepted)
         except OSError as error:
-            log.debug("an HTTPS connection from %s was not served: %s", client.address, error,
-                      extra=fields(address=client.address))
+            log.debug(
+                "an HTTPS connection from %s was not served: %s",
+                client.address,
+                error,
+                extra=fields(address=client.address),
+            )
             accepted.close()
             self._host.ended_without_login(client)
             return
-        connection = Connection(stream, client, self._handle, self.timings,
-                                partial(self._host.ended_without_login, client),
-                                self._report_discard_limit, self._host.left_during_login)
+        connection = Connection(
+            stream,
+            client,
+            self._handle,
+            self.timings,
+            partial(self._host.ended_without_login, client),
+            self._report_discard_limit,
+            self._host.left_during_login,
+        )
         if self._is_draining:
             connection.close_when_idle()
         if self.is_cut(client):
@@ -115,8 +125,13 @@ class HttpsServer:
             self._host.spawn(self._record(ReportUnreadChallenge(address, reason)))
         else:
             reason = f"the body of a refused request {limit}, so the client may not have read status {request.status}"
-        self._unread.say("closed the HTTPS connection from %s (%.80r): %s", address, request.client.software, reason,
-                         extra=fields(address=address))
+        self._unread.say(
+            "closed the HTTPS connection from %s (%.80r): %s",
+            address,
+            request.client.software,
+            reason,
+            extra=fields(address=address),
+        )
 
     async def _record(self, report: ReportUnreadChallenge) -> None:
         with suppress(RaftmftError):
@@ -131,12 +146,17 @@ class HttpsServer:
             return True
         candidates = [connection for connection in self._connections if not connection.is_authenticated]
         if not candidates:
-            self._full.say("refused %s: this worker is serving its maximum of %d HTTPS requests", client.address,
-                           self._capacity, extra=fields(address=client.address))
+            self._full.say(
+                "refused %s: this worker is serving its maximum of %d HTTPS requests",
+                client.address,
+                self._capacity,
+                extra=fields(address=client.address),
+            )
             return False
         counts = Counter(connection.client_host for connection in candidates)
-        chosen = min(candidates, key=lambda one: (-counts[one.client_host], one.idle_since or math.inf,
-                                                  one.client.number))
+        chosen = min(
+            candidates, key=lambda one: (-counts[one.client_host], one.idle_since or math.inf, one.client.number)
+        )
         self._connections.discard(chosen)
         chosen.abort()
         return True

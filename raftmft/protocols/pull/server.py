@@ -24,8 +24,10 @@ from raftmft.wire import pull
 from raftmft.wire.pull import Kind, Offer, Result
 
 _DISCONNECTED = (EOFError, OSError)
-_FIXED_LENGTH = ("the file does not have the size that the server lists, and storing it requires feature level 13; "
-                 "upgrade all members")
+_FIXED_LENGTH = (
+    "the file does not have the size that the server lists, and storing it requires feature level 13; "
+    "upgrade all members"
+)
 
 
 class PullConnection:
@@ -85,8 +87,9 @@ class PullConnection:
     async def _result_of(self, offer: Offer) -> Result:
         began_s = time.monotonic()
         try:
-            spec = ResumableSpec(offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None,
-                                 offer.metadata)
+            spec = ResumableSpec(
+                offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None, offer.metadata
+            )
             await self._make_directory(spec.path[:-1])
             await (self._put if await self._resumables.would_put(spec) else self._upload)(spec, began_s)
         except FILE_ERRORS as error:
@@ -184,7 +187,6 @@ class PullConnection:
             raise
 
     async def _suspend(self, writer: Writer) -> None:
-        """Keeps what has arrived. Even with all its bytes, a file is not published before it is known to be unchanged.
-        """
+        """Keeps what has arrived. Even with all its bytes, a file is not published before it is known to be unchanged."""
         with suppress(RaftmftError):
             await (writer.end() if writer.offset == writer.length else writer.finish())

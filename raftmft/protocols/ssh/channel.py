@@ -23,8 +23,14 @@ WINDOW_BYTES = MAX_WINDOW_BYTES
 PIECE_BYTES = 32 << 10
 EARLY_BYTES = 64 << 10
 """The most that a client may send before it has requested a subsystem."""
-BINARY_CHANNEL: dict[str, Any] = {"allow_pty": False, "line_editor": False, "line_echo": False, "line_history": 0,
-                                  "max_line_length": 0, "encoding": None}
+BINARY_CHANNEL: dict[str, Any] = {
+    "allow_pty": False,
+    "line_editor": False,
+    "line_echo": False,
+    "line_history": 0,
+    "max_line_length": 0,
+    "encoding": None,
+}
 """The arguments for a channel without a terminal or an environment."""
 if "accept_env" in inspect.signature(asyncssh.SSHServerChannel.__init__).parameters:  # from asyncssh 2.24.2 on
     BINARY_CHANNEL |= {"accept_env": (), "set_env": {}}
@@ -33,11 +39,16 @@ if "accept_env" in inspect.signature(asyncssh.SSHServerChannel.__init__).paramet
 def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.channel)
-    for line in ("self._recv_buf.append((data, datatype))", "self._deliver_data(*self._recv_buf.pop(0))",
-                 "if self._recv_window < self._init_recv_window / 2:",
-                 "self._recv_paused: Union[bool, str] = 'starting'",
-                 "self._session.data_received(decoded_data, datatype)", "self._send_window += adjust",
-                 "while self._send_buf and self._send_window:", "self._send_buf_len -= len(data)"):
+    for line in (
+        "self._recv_buf.append((data, datatype))",
+        "self._deliver_data(*self._recv_buf.pop(0))",
+        "if self._recv_window < self._init_recv_window / 2:",
+        "self._recv_paused: Union[bool, str] = 'starting'",
+        "self._session.data_received(decoded_data, datatype)",
+        "self._send_window += adjust",
+        "while self._send_buf and self._send_window:",
+        "self._send_buf_len -= len(data)",
+    ):
         assert line in source, f"asyncssh's channel has changed: {line}"
 
 
@@ -55,8 +66,9 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     _budget: WorkerBudget | None = None
 
     @classmethod
-    def of(cls, connection: Any, loop: Any, errors: str, window: int, max_pktsize: int,
-           budget: WorkerBudget) -> WindowedChannel:
+    def of(
+        cls, connection: Any, loop: Any, errors: str, window: int, max_pktsize: int, budget: WorkerBudget
+    ) -> WindowedChannel:
         """Creates a binary channel without a terminal.
 
         Its window may be smaller than requested, and counts against the worker's budget until the channel is closed.

@@ -29,8 +29,13 @@ _ROUND_TRIP_US = struct.Struct("=68xI")
 def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.connection)
-    for line in ("def _recv_version(self)", "if self._kexinit_sent:", "enc_algs = NameList(self._enc_algs)",
-                 "self._server_kexinit = packet\n", "self._client_version = version"):
+    for line in (
+        "def _recv_version(self)",
+        "if self._kexinit_sent:",
+        "enc_algs = NameList(self._enc_algs)",
+        "self._server_kexinit = packet\n",
+        "self._client_version = version",
+    ):
         assert line in source, f"asyncssh's key exchange has changed: {line}"
 
 
@@ -86,7 +91,8 @@ class GcmPreferringConnection(NegotiatingConnection):
             return False
         try:
             info = self._transport.get_extra_info("socket").getsockopt(
-                socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP_US.size)
+                socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP_US.size
+            )
         except OSError:
             return False
         limit_us = self._timings.ssh_nearby_round_trip_s * 1e6

@@ -145,7 +145,10 @@ class _EncryptAndMac(_Ctr):
 
 
 REPLACEMENTS: dict[type, Callable[[object], PacketCipher]] = {
-    GCMEncryption: _Gcm, ETMEncryption: _EncryptThenMac, BasicEncryption: _EncryptAndMac}
+    GCMEncryption: _Gcm,
+    ETMEncryption: _EncryptThenMac,
+    BasicEncryption: _EncryptAndMac,
+}
 """The PacketCipher for each of asyncssh's classes."""
 
 

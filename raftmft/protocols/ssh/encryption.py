@@ -41,16 +41,26 @@ _PADDINGS = [os.urandom(count) for count in range(BLOCK_BYTES + _LEAST_PADDING)]
 def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = inspect.getsource(asyncssh.connection)
-    for line in ("packet_data = self._recv_encryption.decrypt_packet(",
-                 "self._packet = self._inpbuf[:self._recv_blocksize]",
-                 "rem = 4 + self._pktlen + self._recv_macsize - self._recv_blocksize",
-                 "self._recv_seq = (seq + 1) & 0xffffffff", "self._send_seq = (seq + 1) & 0xffffffff",
-                 "self._rekey_bytes_sent += pktlen", "self.send_packet(MSG_IGNORE, String(b''))",
-                 "if pkttype > MSG_USERAUTH_LAST:", "self._inpbuf += data\n\n        self._recv_data()"):
+    for line in (
+        "packet_data = self._recv_encryption.decrypt_packet(",
+        "self._packet = self._inpbuf[:self._recv_blocksize]",
+        "rem = 4 + self._pktlen + self._recv_macsize - self._recv_blocksize",
+        "self._recv_seq = (seq + 1) & 0xffffffff",
+        "self._send_seq = (seq + 1) & 0xffffffff",
+        "self._rekey_bytes_sent += pktlen",
+        "self.send_packet(MSG_IGNORE, String(b''))",
+        "if pkttype > MSG_USERAUTH_LAST:",
+        "self._inpbuf += data\n\n        self._recv_data()",
+    ):
         assert line in connection, f"asyncssh's packet handling has changed: {line}"
     cipher = inspect.getsource(asyncssh.crypto.cipher)
-    for line in ("self._key = key", "self._iv = iv", "self._iv = self._iv[:4] + invocation.to_bytes(8, 'big')",
-                 "self._encryptor = self._cipher.encryptor()", "self._decryptor = self._cipher.decryptor()"):
+    for line in (
+        "self._key = key",
+        "self._iv = iv",
+        "self._iv = self._iv[:4] + invocation.to_bytes(8, 'big')",
+        "self._encryptor = self._cipher.encryptor()",
+        "self._decryptor = self._cipher.decryptor()",
+    ):
         assert line in cipher, f"asyncssh's cipher has changed: {line}"
     mac = inspect.getsource(asyncssh.mac)
     for line in ("self._hash_size = hash_size", "self._hash_alg = hash_alg", "self._umac_alg = umac_alg"):
@@ -134,8 +144,13 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
                     pieces, data_bytes, adjustment, packets_left = [], 0, 0, 1
                 run_number, channel = number, self._fast_path_channel(number)
             body_bytes = length - padding - _HEAD_BYTES
-            if (channel and padding and kind == MSG_CHANNEL_DATA and size == body_bytes
-                    and data_bytes + size <= channel._recv_window):
+            if (
+                channel
+                and padding
+                and kind == MSG_CHANNEL_DATA
+                and size == body_bytes
+                and data_bytes + size <= channel._recv_window
+            ):
                 pieces.append(memoryview(packet)[_HEAD_BYTES:-padding])
                 data_bytes += size
             elif channel and padding and kind == MSG_CHANNEL_WINDOW_ADJUST and not body_bytes:
@@ -201,7 +216,8 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         if type(self._send_encryption) in REPLACEMENTS:
             self._send_encryption = in_place_of(self._send_encryption)
         is_rekey_due = self._rekey_bytes_sent >= self._rekey_bytes or (
-            self._rekey_seconds and time.monotonic() >= self._rekey_time)
+            self._rekey_seconds and time.monotonic() >= self._rekey_time
+        )
         if is_rekey_due or self._compressor or not (self._auth_complete and self._kex_complete):
             return None
         cipher: PacketCipher = self._send_encryption

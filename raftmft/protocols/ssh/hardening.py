@@ -51,13 +51,24 @@ _ACKED = struct.Struct("=120xQ")
 def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = asyncssh.SSHServerConnection
-    for name in ("_recv_data", "_recv_pkthdr", "_finish_userauth", "_keepalive_timer_callback",
-                 "_reset_keepalive_timer", "_process_hostkeys_prove_00_at_openssh_dot_com_global_request"):
+    for name in (
+        "_recv_data",
+        "_recv_pkthdr",
+        "_finish_userauth",
+        "_keepalive_timer_callback",
+        "_reset_keepalive_timer",
+        "_process_hostkeys_prove_00_at_openssh_dot_com_global_request",
+    ):
         assert callable(getattr(connection, name, None)), f"asyncssh has no {name}"
     source = inspect.getsource(asyncssh.connection)
-    for line in ("self._inpbuf += data", "while self._inpbuf and self._recv_handler():",
-                 "self._recv_handler = self._recv_pkthdr", "self._deferred_packets.append((pkttype, args))",
-                 "return self._finish_userauth(begin_auth, method, packet)", "self._keepalive_count += 1"):
+    for line in (
+        "self._inpbuf += data",
+        "while self._inpbuf and self._recv_handler():",
+        "self._recv_handler = self._recv_pkthdr",
+        "self._deferred_packets.append((pkttype, args))",
+        "return self._finish_userauth(begin_auth, method, packet)",
+        "self._keepalive_count += 1",
+    ):
         assert line in source, f"asyncssh's connection has changed: {line}"
 
 
@@ -181,8 +192,12 @@ class HardenedConnection(EncryptedConnection):
         ahead.get_string()
         channel, _, packet_bytes = ahead.get_uint32(), ahead.get_uint32(), ahead.get_uint32()
         if packet_bytes < LEAST_PACKET_BYTES:
-            self.send_channel_open_failure(channel, OPEN_RESOURCE_SHORTAGE,
-                                           f"Maximum packet size must be at least {LEAST_PACKET_BYTES} bytes", "en-US")
+            self.send_channel_open_failure(
+                channel,
+                OPEN_RESOURCE_SHORTAGE,
+                f"Maximum packet size must be at least {LEAST_PACKET_BYTES} bytes",
+                "en-US",
+            )
             return None
         return asyncssh.SSHServerConnection._packet_handlers[MSG_CHANNEL_OPEN](self, kind, number, packet)
 
@@ -192,5 +207,8 @@ class HardenedConnection(EncryptedConnection):
         else:
             super()._process_hostkeys_prove_00_at_openssh_dot_com_global_request(packet)
 
-    _packet_handlers: Any = {**asyncssh.SSHServerConnection._packet_handlers,
-                             MSG_KEXINIT: _guard_kexinit, MSG_CHANNEL_OPEN: _guard_channel_open}
+    _packet_handlers: Any = {
+        **asyncssh.SSHServerConnection._packet_handlers,
+        MSG_KEXINIT: _guard_kexinit,
+        MSG_CHANNEL_OPEN: _guard_channel_open,
+    }

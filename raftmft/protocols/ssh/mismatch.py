@@ -29,20 +29,29 @@ def log_mismatch(address: str, version: str, kexinit: bytes, kinds: Iterable[str
     """
     packet = SSHPacket(kexinit)
     packet.get_bytes(17)  # the message number and the cookie
-    kex, keys, ciphers, _, macs, _ = ([name.decode("ascii", "replace") for name in packet.get_namelist()]
-                                      for _ in range(6))
-    offered = f"key exchange {','.join(kex)}; host keys {','.join(keys)}; ciphers {','.join(ciphers)}; " \
-              f"MACs {','.join(macs)}"
+    kex, keys, ciphers, _, macs, _ = (
+        [name.decode("ascii", "replace") for name in packet.get_namelist()] for _ in range(6)
+    )
+    offered = (
+        f"key exchange {','.join(kex)}; host keys {','.join(keys)}; ciphers {','.join(ciphers)}; MACs {','.join(macs)}"
+    )
     allowed = set(signatures)
     present = next((name for name, profile in PROFILES.items() if allowed == {*profile.signatures}), MODERN)
     remedy = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
     advice = f"to allow it, run: {remedy}" if remedy else "no setting would allow it"
-    _log.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
-             clipped(version, 64), advice, clipped(offered, MAX_CHARS), extra=fields(address=address))
+    _log.say(
+        "a client at %s (%s) has no algorithms in common with this server; %s. It offers %s",
+        address,
+        clipped(version, 64),
+        advice,
+        clipped(offered, MAX_CHARS),
+        extra=fields(address=address),
+    )
 
 
-def ways(kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...],
-         present: str) -> Iterator[str]:
+def ways(
+    kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...], present: str
+) -> Iterator[str]:
     """Yields the commands that would allow a client with these algorithms to connect, the least drastic first."""
     adding = [(f"raftmft hostkey add {name}", (*kinds, kind)) for name, kind in _KINDS.items() if kind not in kinds]
     for profile in dict.fromkeys((present, MODERN, COMPAT)):
@@ -52,9 +61,14 @@ def ways(kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], k
                 yield " and ".join(filter(None, (command, setting)))
 
 
-def _fits(ours: Algorithms, kinds: Iterable[str], kex: list[str], keys: list[str], ciphers: list[str],
-          macs: list[str]) -> bool:
+def _fits(
+    ours: Algorithms, kinds: Iterable[str], kex: list[str], keys: list[str], ciphers: list[str], macs: list[str]
+) -> bool:
     signing = chain.from_iterable(_RSA if kind == RSA else (kind,) for kind in kinds)
     cipher = next((name for name in ciphers if name in ours.encryption), "")
-    return (not {*kex}.isdisjoint(ours.kex) and not {*keys}.isdisjoint({*signing}.intersection(ours.signatures))
-            and bool(cipher) and ("gcm" in cipher or not {*macs}.isdisjoint(ours.macs)))
+    return (
+        not {*kex}.isdisjoint(ours.kex)
+        and not {*keys}.isdisjoint({*signing}.intersection(ours.signatures))
+        and bool(cipher)
+        and ("gcm" in cipher or not {*macs}.isdisjoint(ours.macs))
+    )

@@ -35,10 +35,18 @@ def assert_patched_names() -> None:
     assert callable(getattr(connection, "choose_server_host_key", None)), "asyncssh has no choose_server_host_key"
     assert callable(getattr(connection, "_choose_alg", None)), "asyncssh has no _choose_alg"
     words = set(inspect.getsource(connection.__init__).split()) | set(
-        inspect.getsource(asyncssh.connection.SSHConnection.__init__).split())
-    assert {"self._server_host_keys", "self._all_server_host_keys", "self._server_host_key:", "self._client_kexinit",
-            "self._server_host_key_algs", "self._kex_algs", "self._sig_algs", "self._ignore_first_kex"} <= words, (
-        "asyncssh renamed its state")
+        inspect.getsource(asyncssh.connection.SSHConnection.__init__).split()
+    )
+    assert {
+        "self._server_host_keys",
+        "self._all_server_host_keys",
+        "self._server_host_key:",
+        "self._client_kexinit",
+        "self._server_host_key_algs",
+        "self._kex_algs",
+        "self._sig_algs",
+        "self._ignore_first_kex",
+    } <= words, "asyncssh renamed its state"
 
 
 class NegotiatingConnection(TolerantConnection):
@@ -57,10 +65,11 @@ class NegotiatingConnection(TolerantConnection):
         rsa = chosen if chosen == RSA or chosen.startswith(b"rsa-") else RSA_ALGORITHM
         self._all_server_host_keys = OrderedDict(
             (data, _signing_by(rsa, pair) if pair.key_algorithm == RSA else pair)
-            for data, pair in self._all_server_host_keys.items())
+            for data, pair in self._all_server_host_keys.items()
+        )
         self._ignore_first_kex = self._client_kexinit[_FOLLOWS_AT] != 0 and (
-            _first_kex(self._client_kexinit) != self._kex_algs[0]
-            or peer_host_key_algs[0] != own[0])
+            _first_kex(self._client_kexinit) != self._kex_algs[0] or peer_host_key_algs[0] != own[0]
+        )
         return True
 
     def _choose_alg(self, alg_type: str, local_algs: Sequence[bytes], remote_algs: Sequence[bytes]) -> bytes:
@@ -71,9 +80,13 @@ class NegotiatingConnection(TolerantConnection):
             raise
 
     def _log_mismatch(self) -> None:
-        mismatch.log_mismatch(self.address, self.get_extra_info("client_version"), self._client_kexinit,
-                              {pair.key_algorithm.decode() for pair in self._server_host_keys.values()},
-                              [name.decode() for name in self._sig_algs])
+        mismatch.log_mismatch(
+            self.address,
+            self.get_extra_info("client_version"),
+            self._client_kexinit,
+            {pair.key_algorithm.decode() for pair in self._server_host_keys.values()},
+            [name.decode() for name in self._sig_algs],
+        )
 
     @property
     def signature_algorithms(self) -> frozenset[bytes]:

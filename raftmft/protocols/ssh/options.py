@@ -46,18 +46,32 @@ _SHA2 = ("hmac-sha2-256-etm@openssh.com", "hmac-sha2-512-etm@openssh.com", "hmac
 _UMAC = (umac.NAME,) if umac.IS_AVAILABLE and umac.NAME.encode() in get_mac_algs() else ()
 _X25519 = ("curve25519-sha256", "curve25519-sha256@libssh.org", "mlkem768x25519-sha256")
 # group18 is omitted because any unauthenticated client could use 54 ms of CPU time with it (CVE-2002-20001).
-_NIST = ("ecdh-sha2-nistp256", "ecdh-sha2-nistp384", "ecdh-sha2-nistp521", "diffie-hellman-group16-sha512",
-         "diffie-hellman-group14-sha256")
+_NIST = (
+    "ecdh-sha2-nistp256",
+    "ecdh-sha2-nistp384",
+    "ecdh-sha2-nistp521",
+    "diffie-hellman-group16-sha512",
+    "diffie-hellman-group14-sha256",
+)
 _ED25519 = ("ssh-ed25519", "sk-ssh-ed25519@openssh.com")
-_ECDSA_RSA = ("ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521",
-              "sk-ecdsa-sha2-nistp256@openssh.com", "rsa-sha2-256", "rsa-sha2-512")
+_ECDSA_RSA = (
+    "ecdsa-sha2-nistp256",
+    "ecdsa-sha2-nistp384",
+    "ecdsa-sha2-nistp521",
+    "sk-ecdsa-sha2-nistp256@openssh.com",
+    "rsa-sha2-256",
+    "rsa-sha2-512",
+)
 
 PROFILES = {
     MODERN: Algorithms(_AES, _SHA2 + _UMAC, _X25519 + _NIST, _ED25519 + _ECDSA_RSA),
     FIPS: Algorithms(_AES, _SHA2, _NIST, _ECDSA_RSA),
-    COMPAT: Algorithms(_AES, (*_SHA2, *_UMAC, "hmac-sha1"), (
-        *_X25519, *_NIST, "diffie-hellman-group-exchange-sha256", "diffie-hellman-group14-sha1"),
-        (*_ED25519, *_ECDSA_RSA, "ssh-rsa")),
+    COMPAT: Algorithms(
+        _AES,
+        (*_SHA2, *_UMAC, "hmac-sha1"),
+        (*_X25519, *_NIST, "diffie-hellman-group-exchange-sha256", "diffie-hellman-group14-sha1"),
+        (*_ED25519, *_ECDSA_RSA, "ssh-rsa"),
+    ),
 }
 
 
@@ -68,18 +82,40 @@ def server_options(settings: Settings, banner: str, make_server: Callable[[], as
     """
     algorithms = PROFILES[settings.algorithms]
     # The keys were validated when they were added to the cluster. Validating an RSA key takes a third of a second.
-    used, announced = (sorted((asyncssh.import_private_key(key, unsafe_skip_rsa_key_validation=True)
-                               for key in keys), key=lambda key: TYPES.index(key.get_algorithm()))
-                       for keys in (settings.host_keys, settings.next_host_keys))
+    used, announced = (
+        sorted(
+            (asyncssh.import_private_key(key, unsafe_skip_rsa_key_validation=True) for key in keys),
+            key=lambda key: TYPES.index(key.get_algorithm()),
+        )
+        for keys in (settings.host_keys, settings.next_host_keys)
+    )
     options = ServerOptions(
-        server_factory=make_server, server_host_keys=[*used, *announced], send_server_host_keys=True,
-        server_version=banner, encryption_algs=algorithms.encryption, mac_algs=algorithms.macs,
+        server_factory=make_server,
+        server_host_keys=[*used, *announced],
+        send_server_host_keys=True,
+        server_version=banner,
+        encryption_algs=algorithms.encryption,
+        mac_algs=algorithms.macs,
         kex_algs=[name for name in algorithms.kex if name.encode() in get_kex_algs()],
-        signature_algs=algorithms.signatures, compression_algs=None, login_timeout=0,
-        keepalive_interval=settings.keepalive_s, keepalive_count_max=KEEPALIVES_MISSED,
-        line_editor=False, encoding=None, window=WINDOW_BYTES,
-        max_pktsize=MAX_PKTSIZE, allow_pty=False, agent_forwarding=False, x11_forwarding=False, allow_scp=False,
-        gss_host=None, host_based_auth=False, kbdint_auth=True, public_key_auth=True, password_auth=True)
+        signature_algs=algorithms.signatures,
+        compression_algs=None,
+        login_timeout=0,
+        keepalive_interval=settings.keepalive_s,
+        keepalive_count_max=KEEPALIVES_MISSED,
+        line_editor=False,
+        encoding=None,
+        window=WINDOW_BYTES,
+        max_pktsize=MAX_PKTSIZE,
+        allow_pty=False,
+        agent_forwarding=False,
+        x11_forwarding=False,
+        allow_scp=False,
+        gss_host=None,
+        host_based_auth=False,
+        kbdint_auth=True,
+        public_key_auth=True,
+        password_auth=True,
+    )
     # asyncssh would also use the keys that are only announced, and would use SHA-1 with RSA keys.
     identity = {key.public_data for key in used}
     for name, pair in list(options.server_host_keys.items()):

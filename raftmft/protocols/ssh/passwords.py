@@ -23,8 +23,11 @@ class PasswordAuth(auth._ServerPasswordAuth):
             raise asyncssh.ProtocolError("Invalid password auth request") from None
         packet.check_end()
         try:
-            is_in = await (self._conn.change_password(self._username, *texts) if changes
-                           else self._conn.validate_password(self._username, *texts))
+            is_in = await (
+                self._conn.change_password(self._username, *texts)
+                if changes
+                else self._conn.validate_password(self._username, *texts)
+            )
         except asyncssh.PasswordChangeRequired as asked:
             self.send_packet(auth.MSG_USERAUTH_PASSWD_CHANGEREQ, String(asked.prompt), String(asked.lang))
             return

@@ -32,8 +32,12 @@ USERAUTH = b"ssh-userauth"
 def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.connection)
-    for line in ("raise ProtocolError('Unexpected global response')", "if service != self._next_service:",
-                 "self.create_task(self._make_keepalive_request())", "self._auth_in_progress = True"):
+    for line in (
+        "raise ProtocolError('Unexpected global response')",
+        "if service != self._next_service:",
+        "self.create_task(self._make_keepalive_request())",
+        "self._auth_in_progress = True",
+    ):
         assert line in source, f"asyncssh's connection has changed: {line}"
 
 
@@ -88,5 +92,9 @@ class TolerantConnection(HardenedConnection):
         self.send_packet(MSG_SERVICE_ACCEPT, String(USERAUTH))
         return None
 
-    _packet_handlers: Any = {**HardenedConnection._packet_handlers, MSG_SERVICE_REQUEST: _take_service_request,
-                             MSG_REQUEST_SUCCESS: _take_answer, MSG_REQUEST_FAILURE: _take_answer}
+    _packet_handlers: Any = {
+        **HardenedConnection._packet_handlers,
+        MSG_SERVICE_REQUEST: _take_service_request,
+        MSG_REQUEST_SUCCESS: _take_answer,
+        MSG_REQUEST_FAILURE: _take_answer,
+    }

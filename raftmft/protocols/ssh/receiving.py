@@ -41,8 +41,9 @@ class Consumer(Protocol):
 class Receiver(asyncio.BufferedProtocol):
     """Takes over the input of a transport. All other events still go to the transport's previous protocol."""
 
-    def __init__(self, transport: asyncio.BaseTransport, consumer: Consumer, *,
-                 max_delay_s: float = MAX_DELAY_S) -> None:
+    def __init__(
+        self, transport: asyncio.BaseTransport, consumer: Consumer, *, max_delay_s: float = MAX_DELAY_S
+    ) -> None:
         self._transport, self._consumer = transport, consumer
         self.max_delay_s = max_delay_s
         self._protocol = cast(asyncio.Protocol, transport.get_protocol())

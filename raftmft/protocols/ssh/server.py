@@ -70,20 +70,38 @@ def assert_patched_names() -> None:
     connection = asyncssh.SSHServerConnection
     for name in ("send_userauth_success", "validate_public_key"):
         assert inspect.iscoroutinefunction(getattr(connection, name, None)), f"asyncssh has no async {name}"
-    for name in ("send_userauth_failure", "_send_deferred_packets", "_send_kexinit", "pause_writing",
-                 "resume_writing", "connection_made", "get_owner", "disconnect", "_cancel_login_timer",
-                 "_login_timer_callback", "create_server_channel", "_update_recv_pktlen", "_send_version"):
+    for name in (
+        "send_userauth_failure",
+        "_send_deferred_packets",
+        "_send_kexinit",
+        "pause_writing",
+        "resume_writing",
+        "connection_made",
+        "get_owner",
+        "disconnect",
+        "_cancel_login_timer",
+        "_login_timer_callback",
+        "create_server_channel",
+        "_update_recv_pktlen",
+        "_send_version",
+    ):
         assert callable(getattr(connection, name, None)), f"asyncssh has no {name}"
     names = set(inspect.getsource(asyncssh.connection.SSHConnection.__init__).split())
-    assert {"self._kex_complete", "self._auth:", "self._transport:", "self._login_timer:",
-            "self._session_id"} <= names, "asyncssh renamed its state"
+    assert {
+        "self._kex_complete",
+        "self._auth:",
+        "self._transport:",
+        "self._login_timer:",
+        "self._session_id",
+    } <= names, "asyncssh renamed its state"
 
 
 class Connection(GcmPreferringConnection):
     """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client,
-                 timings: ProtocolTimings) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client, timings: ProtocolTimings
+    ) -> None:
         self.client, self.address = client, client.address
         self.is_clear = asyncio.Event()
         self._is_full = False
@@ -122,8 +140,13 @@ class Connection(GcmPreferringConnection):
         cast(asyncio.WriteTransport, transport).set_write_buffer_limits(UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES)
         super().connection_made(transport)
 
-    def create_server_channel(self, encoding: str | None = None, errors: str = "strict", window: int = WINDOW_BYTES,
-                              max_pktsize: int = MAX_PKTSIZE) -> WindowedChannel:
+    def create_server_channel(
+        self,
+        encoding: str | None = None,
+        errors: str = "strict",
+        window: int = WINDOW_BYTES,
+        max_pktsize: int = MAX_PKTSIZE,
+    ) -> WindowedChannel:
         """Creates a binary channel without a terminal that enforces its window."""
         self._update_recv_pktlen(max_pktsize)
         return WindowedChannel.of(self, self._loop, errors, window, max_pktsize, self.budget)
@@ -201,8 +224,11 @@ class Server(asyncssh.SSHServer):
         """Reports refused keys to the node, or ends the session if there is one."""
         # asyncssh closes a connection on any unexpected exception, and logs that only at the debug level.
         if self.session is not None and exc is not None and not isinstance(exc, asyncssh.Error | OSError):
-            log.error("a session ended because of an internal error (%s); please report this",
-                      clipped(f"{type(exc).__name__}: {exc}"), extra=fields(**self.session.about))
+            log.error(
+                "a session ended because of an internal error (%s); please report this",
+                clipped(f"{type(exc).__name__}: {exc}"),
+                extra=fields(**self.session.about),
+            )
         if self._connection is not None:
             self._connection.is_clear.set()
             if self.session is None:
@@ -211,8 +237,9 @@ class Server(asyncssh.SSHServer):
                     self._excuse_refused_keys()
                 self._host.ended_without_login(self.client)
                 if self.key_verifier.refused is not None:
-                    self._authenticator.report_refusal(self.client, *self.key_verifier.refused,
-                                                       self.key_verifier.offers.hexdigest())
+                    self._authenticator.report_refusal(
+                        self.client, *self.key_verifier.refused, self.key_verifier.offers.hexdigest()
+                    )
                 if self.interactive.has_key and not self._passwords:  # an unattended client cannot be prompted
                     self._authenticator.report_refusal(self.client, self._user, "key without one-time code", "")
         self._host.disconnected(self, [engine.task for engine in self._engines])
@@ -220,8 +247,9 @@ class Server(asyncssh.SSHServer):
     def begin_auth(self, username: str) -> bool:
         """Requires authentication of every user. The exchange starts over when the user name changes."""
         self._user = username
-        self.interactive = KeyboardInteractive(functools.partial(self._check_password, username),
-                                               functools.partial(self._log_in, username))
+        self.interactive = KeyboardInteractive(
+            functools.partial(self._check_password, username), functools.partial(self._log_in, username)
+        )
         return True
 
     def password_auth_supported(self) -> bool:
@@ -247,12 +275,14 @@ class Server(asyncssh.SSHServer):
     async def validate_password(self, username: str, password: str) -> bool:
         """Returns True when the login is committed. The client sees the same refusal for every cause."""
         return self._count_password_attempt() and await self._begin_session(
-            username, self._authenticator.log_in_by_password(self.client, username, password))
+            username, self._authenticator.log_in_by_password(self.client, username, password)
+        )
 
     async def change_password(self, username: str, old_password: str, new_password: str) -> bool:
         """Like `validate_password`, and sets the new password that the client was asked for."""
         return self._count_password_attempt() and await self._begin_session(
-            username, self._authenticator.log_in_by_password(self.client, username, old_password, new_password))
+            username, self._authenticator.log_in_by_password(self.client, username, old_password, new_password)
+        )
 
     def session_requested(self) -> SftpChannel | bool:
         """Opens a channel, unless MAX_CHANNELS are already open."""
@@ -319,8 +349,10 @@ class Server(asyncssh.SSHServer):
         A recently active client is probably between two files of a batch.
         """
         since = time.monotonic() - IDLE_S
-        return self._active_s > since or (self.session is not None and (
-            self.session.handle_count > 0 or any(engine.heard_s > since for engine in self._engines)))
+        return self._active_s > since or (
+            self.session is not None
+            and (self.session.handle_count > 0 or any(engine.heard_s > since for engine in self._engines))
+        )
 
     def disconnect(self, reason: str) -> None:
         """Ends the connection; `connection_lost` follows."""
@@ -337,8 +369,9 @@ class Server(asyncssh.SSHServer):
         if self._connection is not None and (not isinstance(error, Refused) or error.code == Code.STALE_EPOCH):
             reason = Overloaded.TEXT
             if str(error) != reason:  # the node logs overload, at a limited rate
-                log.info("a login could not be checked: %s", error,
-                         extra=fields(user=user, address=self.client.address))
+                log.info(
+                    "a login could not be checked: %s", error, extra=fields(user=user, address=self.client.address)
+                )
                 reason = "cannot serve now, try again later"
             self._excuse_refused_keys()
             self._connection.disconnect(asyncssh.DISC_SERVICE_NOT_AVAILABLE, reason)

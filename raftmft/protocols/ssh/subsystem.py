@@ -39,8 +39,9 @@ class Serving(Protocol):
 class SftpChannel(asyncssh.SSHServerSession[bytes]):
     """A session channel that accepts only the "sftp" subsystem and the `scp` command."""
 
-    def __init__(self, opened: Callable[[asyncssh.SSHServerChannel[bytes], Command | None], Serving],
-                 closed: Callable[[], None]) -> None:
+    def __init__(
+        self, opened: Callable[[asyncssh.SSHServerChannel[bytes], Command | None], Serving], closed: Callable[[], None]
+    ) -> None:
         self._opened, self._closed = opened, closed
         self._channel: asyncssh.SSHServerChannel[bytes]  # set in connection_made
         self._command: Command | None = None

@@ -98,14 +98,17 @@ def bytes_to_read(length: int | None) -> int:
 
 def too_large(location: object, name: str) -> StorageError:
     """Returns the error for a read of more than MAX_OBJECT_BYTES."""
-    return StorageError(f"{location}: {name} is larger than any backup object ({MAX_OBJECT_BYTES >> 20} MiB); "
-                        "find out what else writes to this location")
+    return StorageError(
+        f"{location}: {name} is larger than any backup object ({MAX_OBJECT_BYTES >> 20} MiB); "
+        "find out what else writes to this location"
+    )
 
 
 def too_deep(location: object, folder: str) -> StorageError:
     """Returns the error for a listing of more than MAX_DEPTH levels."""
-    return StorageError(f"{location}: {clipped(folder, 80)} is not part of a backup; use a directory that contains "
-                        "nothing else")
+    return StorageError(
+        f"{location}: {clipped(folder, 80)} is not part of a backup; use a directory that contains nothing else"
+    )
 
 
 def temporary_name() -> str:

@@ -23,7 +23,10 @@ from raftmft.store.files import DIRECTORY_MODE, FILE_MODE, fsync_directory
 _FULL = "free space there, or remove old snapshots with raftmft backup prune"
 _RIGHTS = "give the user that runs raftmft access to it, with the same user id on every host"
 _ADVICE = {
-    errno.ENOSPC: _FULL, errno.EDQUOT: _FULL, errno.EACCES: _RIGHTS, errno.EPERM: _RIGHTS,
+    errno.ENOSPC: _FULL,
+    errno.EDQUOT: _FULL,
+    errno.EACCES: _RIGHTS,
+    errno.EPERM: _RIGHTS,
     errno.EROFS: "mount it writable, and under systemd add it to ReadWritePaths= of the service",
 }
 _OF_ONE_FILE = {errno.EACCES, errno.EPERM, errno.EIO, errno.EBADMSG, errno.EUCLEAN, errno.ELOOP, errno.ENXIO}
@@ -157,8 +160,9 @@ class DirectoryStorage:
     def _read(self, fd: int, name: str, offset: int, length: int | None) -> bytes:
         info = os.fstat(fd)
         if not stat.S_ISREG(info.st_mode):
-            raise base.ObjectUnreadable(self, name, "it is not a regular file; find out what else writes to this "
-                                                    "location")
+            raise base.ObjectUnreadable(
+                self, name, "it is not a regular file; find out what else writes to this location"
+            )
         end = offset + base.bytes_to_read(length)
         expected_bytes = min(info.st_size, end) - offset  # a network file system may report an outdated size
         if expected_bytes > base.MAX_OBJECT_BYTES:

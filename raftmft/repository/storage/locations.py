@@ -18,8 +18,11 @@ from raftmft.repository.storage.base import Storage
 from raftmft.text.display import clipped
 
 OPTIONS = {"directory": (), "s3": (*urls.BUCKET_OPTIONS, "ca", "credential_process"), "sftp": ("host_key", "ssh_rsa")}
-SECRETS = {"directory": (), "s3": ("access_key", "secret_key", "session_token"),
-           "sftp": ("key", "key_passphrase", "password")}
+SECRETS = {
+    "directory": (),
+    "s3": ("access_key", "secret_key", "session_token"),
+    "sftp": ("key", "key_passphrase", "password"),
+}
 MAX_VALUE_CHARS = 512 << 10
 _KIND_NAMES = {"directory": "a directory", "s3": "an S3 bucket", "sftp": "an SFTP server"}
 
@@ -83,8 +86,10 @@ class Location:
             except ValueError as error:
                 raise ConfigError(str(error)) from None
         elif not self.secrets.get("access_key") or not self.secrets.get("secret_key"):
-            raise ConfigError(f"{self} needs an access key and a secret key; give --s3-credentials-file, or set "
-                              "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --s3-credential-process")
+            raise ConfigError(
+                f"{self} needs an access key and a secret key; give --s3-credentials-file, or set "
+                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --s3-credential-process"
+            )
         for name, value in self.secrets.items():
             if not re.fullmatch(r"[ -~]*" if name == "secret_key" else r"[!-~]*", value):
                 raise ConfigError(f"the {name.replace('_', ' ')} contains an invalid character; copy it again")
@@ -92,8 +97,9 @@ class Location:
             from raftmft.outbound import tls
 
             if not bucket.is_tls:
-                raise ConfigError("a CA is given, but the connection does not use TLS; use https://, or omit "
-                                  "--s3-ca-file")
+                raise ConfigError(
+                    "a CA is given, but the connection does not use TLS; use https://, or omit --s3-ca-file"
+                )
             try:
                 tls.client_context(ca)
             except ValueError as error:
@@ -102,20 +108,24 @@ class Location:
     def _check_sftp(self) -> None:
         server = urls.server_of(self.url)
         if not pins_in(self.options.get("host_key", "")):
-            raise ConfigError(f"{self} needs --sftp-host-key: the server's SHA256: fingerprint, or a file with its "
-                              f"public key from ssh-keyscan -p {server.port} {server.host}")
+            raise ConfigError(
+                f"{self} needs --sftp-host-key: the server's SHA256: fingerprint, or a file with its "
+                f"public key from ssh-keyscan -p {server.port} {server.host}"
+            )
         if self.options.get("ssh_rsa", "no") not in ("yes", "no"):
             raise ConfigError("ssh_rsa must be yes or no")
         key = self.secrets.get("key")
         if not key and not self.secrets.get("password"):
             raise ConfigError(f"{self} needs a login; give --sftp-key-file or --sftp-password-file")
         if key and "PRIVATE KEY-----" not in key:
-            raise ConfigError("--sftp-key-file is not a private key in OpenSSH or PEM format; give the file without "
-                              ".pub")
+            raise ConfigError(
+                "--sftp-key-file is not a private key in OpenSSH or PEM format; give the file without .pub"
+            )
 
 
-def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None,
-                 issue: Issue | None = None) -> Storage:
+def open_storage(
+    location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None, issue: Issue | None = None
+) -> Storage:
     """Returns the backend of a location, which connects on first use. Raises ConfigError.
 
     It dials only the addresses that `resolve` returns; without it, DNS decides. `pace` is called in the thread that
@@ -140,8 +150,9 @@ def _open_s3(location: Location, resolve: Resolve | None, pace: Pace, issue: Iss
     if command := location.options.get("credential_process"):
         assert issue is not None
         credentials = Renewing(command, issue)
-    return S3Storage(location.url, location.bucket(), credentials, ca=location.options.get("ca") or None,
-                     resolve=resolve, pace=pace)
+    return S3Storage(
+        location.url, location.bucket(), credentials, ca=location.options.get("ca") or None, resolve=resolve, pace=pace
+    )
 
 
 def _open_sftp(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
@@ -150,7 +161,14 @@ def _open_sftp(location: Location, resolve: Resolve | None, pace: Pace) -> Stora
         from raftmft.repository.storage.sftp import SftpStorage
 
     server, secrets = urls.server_of(location.url), location.secrets
-    login = Login(addresses=[], port=server.port, pins=pins_in(location.options["host_key"]), user=server.user,
-                  password=secrets.get("password", ""), key=secrets.get("key", ""),
-                  passphrase=secrets.get("key_passphrase", ""), ssh_rsa=location.options.get("ssh_rsa") == "yes")
+    login = Login(
+        addresses=[],
+        port=server.port,
+        pins=pins_in(location.options["host_key"]),
+        user=server.user,
+        password=secrets.get("password", ""),
+        key=secrets.get("key", ""),
+        passphrase=secrets.get("key_passphrase", ""),
+        ssh_rsa=location.options.get("ssh_rsa") == "yes",
+    )
     return SftpStorage(location.url, server, login, resolve=resolve, pace=pace)

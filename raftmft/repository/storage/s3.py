@@ -21,35 +21,61 @@ from raftmft.repository.storage import base
 from raftmft.text.addresses import address_text
 
 _ADVICE = responses.Advice(
-    settings="location", bucket_is_full="raise its quota, or remove old snapshots with raftmft backup prune",
-    bucket_in_host="give s3://BUCKET/PREFIX with --s3-endpoint", wrong_region="give that with --s3-region",
-    instead_of_deleting=", or make the target append-only", addressing="--s3-addressing")
+    settings="location",
+    bucket_is_full="raise its quota, or remove old snapshots with raftmft backup prune",
+    bucket_in_host="give s3://BUCKET/PREFIX with --s3-endpoint",
+    wrong_region="give that with --s3-region",
+    instead_of_deleting=", or make the target append-only",
+    addressing="--s3-addressing",
+)
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 """These can be read only while a restored copy exists. A listing does not show the archives of INTELLIGENT_TIERING."""
-_REFUSALS = ("AccessDenied", "InvalidObjectState", "KMS.DisabledException", "KMS.KMSInvalidStateException",
-             "KMS.NotFoundException", "KMS.AccessDeniedException")
+_REFUSALS = (
+    "AccessDenied",
+    "InvalidObjectState",
+    "KMS.DisabledException",
+    "KMS.KMSInvalidStateException",
+    "KMS.NotFoundException",
+    "KMS.AccessDeniedException",
+)
 
 
 class S3Storage:
     """A Storage below a prefix of a bucket. `url` names it in errors. Without `ca`, the system's CAs are trusted."""
 
-    def __init__(self, url: str, bucket: Bucket, credentials: Credentials | Renewing, *, ca: str | None = None,
-                 resolve: Resolve | None = None, pace: Pace = network.unpaced,
-                 stall_limit_s: float = network.STALL_LIMIT_S) -> None:
+    def __init__(
+        self,
+        url: str,
+        bucket: Bucket,
+        credentials: Credentials | Renewing,
+        *,
+        ca: str | None = None,
+        resolve: Resolve | None = None,
+        pace: Pace = network.unpaced,
+        stall_limit_s: float = network.STALL_LIMIT_S,
+    ) -> None:
         self._url = url
         self._bucket = bucket
         self.doubtful: set[str] = set()
         self.keeps_versions = False
         """Whether an upload has shown that the bucket keeps the earlier versions of objects."""
         context = tls.client_context(ca) if bucket.is_tls else None
-        self._service = Service(bucket, credentials, partial(_dial, bucket, context, resolve),
-                                Retrier(url, base.StorageError), _ADVICE, pace=pace, stall_limit_s=stall_limit_s)
+        self._service = Service(
+            bucket,
+            credentials,
+            partial(_dial, bucket, context, resolve),
+            Retrier(url, base.StorageError),
+            _ADVICE,
+            pace=pace,
+            stall_limit_s=stall_limit_s,
+        )
 
     def __str__(self) -> str:
         return self._url
 
     def put(self, name: str, data: Buffer) -> None:
         """Uploads an object with one request."""
+
         def read(response: Response) -> None:
             if response.status >= 300:
                 raise self._service.error_of(response, "PUT")
@@ -58,14 +84,21 @@ class S3Storage:
             self.keeps_versions |= response.headers.get("x-amz-version-id", "null") != "null"
 
         with self._small_answers(action := f"write {name}"):
-            self._service.request(action, "PUT", self._key(name), read, body=memoryview(data).cast("B"),
-                                  headers={"Content-Type": "application/octet-stream"})
+            self._service.request(
+                action,
+                "PUT",
+                self._key(name),
+                read,
+                body=memoryview(data).cast("B"),
+                headers={"Content-Type": "application/octet-stream"},
+            )
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         """Downloads an object or a range of it."""
+
         def read(response: Response) -> bytes:
             if response.status == 200:  # a server may ignore the range
-                return response.body[offset:None if length is None else offset + length]
+                return response.body[offset : None if length is None else offset + length]
             if response.status == 206:
                 return _checked_range(response, offset, length)
             if response.status == 416:  # the range starts after the end
@@ -80,8 +113,9 @@ class S3Storage:
         last = "" if length is None else offset + max(length, 1) - 1  # HTTP has no empty range
         headers = {"Range": f"bytes={offset}-{last}"} if offset or length is not None else {}
         try:
-            return self._service.request(f"read {name}", "GET", self._key(name), read, headers=headers,
-                                         limits=Limits(base.MAX_OBJECT_BYTES))
+            return self._service.request(
+                f"read {name}", "GET", self._key(name), read, headers=headers, limits=Limits(base.MAX_OBJECT_BYTES)
+            )
         except ResponseTooLarge:
             raise base.too_large(self, name) from None
 
@@ -89,15 +123,21 @@ class S3Storage:
         """Yields the objects below a prefix, page by page. The folder markers that consoles create are omitted."""
         root = self._bucket.prefix
         with self._small_answers(action := f"list {prefix or 'the bucket'}"):
-            for page in self._service.pages(action, root + base.checked_prefix(self, prefix),
-                                            partial(self._service.error_of, method="GET")):
-                self.doubtful.update(listed.key.removeprefix(root) for listed in page.objects
-                                     if listed.storage_class in _ARCHIVE_CLASSES)
-                yield from ((listed.key.removeprefix(root), listed.size) for listed in page.objects
-                            if not listed.key.endswith("/"))
+            for page in self._service.pages(
+                action, root + base.checked_prefix(self, prefix), partial(self._service.error_of, method="GET")
+            ):
+                self.doubtful.update(
+                    listed.key.removeprefix(root) for listed in page.objects if listed.storage_class in _ARCHIVE_CLASSES
+                )
+                yield from (
+                    (listed.key.removeprefix(root), listed.size)
+                    for listed in page.objects
+                    if not listed.key.endswith("/")
+                )
 
     def delete(self, name: str) -> None:
         """Deletes an object. A bucket with versioning keeps its versions."""
+
         def read(response: Response) -> None:
             if response.status >= 300 and responses.code_of(response) != "NoSuchKey":
                 raise self._service.error_of(response, "DELETE")
@@ -130,8 +170,10 @@ def _dial(bucket: Bucket, context: ssl.SSLContext | None, resolve: Resolve | Non
     except ProxyError as error:
         raise (PermanentError if error.is_lasting else TransientError)(str(error)) from None
     except ssl.SSLCertVerificationError as error:
-        raise PermanentError(f"the certificate of {server} is not trusted ({error.verify_message.rstrip('.')}); check "
-                             "the host name, or give --s3-ca-file") from None
+        raise PermanentError(
+            f"the certificate of {server} is not trusted ({error.verify_message.rstrip('.')}); check "
+            "the host name, or give --s3-ca-file"
+        ) from None
     except ssl.SSLError as error:
         if error.reason in tls.NOT_TLS_REASONS:
             raise PermanentError(f"{server} does not use TLS; check the port, or write http://") from None

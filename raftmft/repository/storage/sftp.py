@@ -42,8 +42,11 @@ MAX_PENDING_LISTINGS = 16
 MAX_ENTRIES = 500_000
 """For one directory."""
 MAX_FOLDERS = 10_000
-_NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file", host_key="--sftp-host-key",
-                     allow_sha1="give --sftp-ssh-rsa")
+_NAMES = OptionNames(
+    key_options="--sftp-key-file and --sftp-key-passphrase-file",
+    host_key="--sftp-host-key",
+    allow_sha1="give --sftp-ssh-rsa",
+)
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 _NEW_FILE = asyncssh.FXF_WRITE | asyncssh.FXF_CREAT | asyncssh.FXF_TRUNC
 _ANYONE_READS = 0o444
@@ -54,8 +57,9 @@ Entry = tuple[str, bool, int, int | None, int | None]
 class SftpStorage:
     """A Storage on an SFTP server. `url` names it in errors. The addresses of `login` are replaced for each session."""
 
-    def __init__(self, url: str, server: Server, login: Login, *, resolve: Resolve | None = None,
-                 pace: Pace = network.unpaced) -> None:
+    def __init__(
+        self, url: str, server: Server, login: Login, *, resolve: Resolve | None = None, pace: Pace = network.unpaced
+    ) -> None:
         self._url = url
         self._server = server
         self._login = login
@@ -91,6 +95,7 @@ class SftpStorage:
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         """Downloads a file or a range of it with pipelined reads."""
+
         def attempt(session: Session) -> bytes:
             try:
                 return self._read(name, offset, length, session)
@@ -173,9 +178,16 @@ class SftpStorage:
         if not self._is_cleaned:
             self._check_root(session)
             [entries] = self._scan_all(("",), session)
-            _discard(session, [self._path(entry) for entry, _, _, modified_s, _ in entries
-                               if entry.startswith(base.TEMPORARY_PREFIX) and modified_s is not None
-                               and time.time() - modified_s > base.TEMPORARY_MAX_AGE_S])
+            _discard(
+                session,
+                [
+                    self._path(entry)
+                    for entry, _, _, modified_s, _ in entries
+                    if entry.startswith(base.TEMPORARY_PREFIX)
+                    and modified_s is not None
+                    and time.time() - modified_s > base.TEMPORARY_MAX_AGE_S
+                ],
+            )
             self._is_cleaned = True
         folder = ""
         for part in name.split("/")[:-1]:
@@ -191,7 +203,7 @@ class SftpStorage:
         pending: deque[Future[int]] = deque()
         try:
             for offset in range(0, len(view), step):
-                piece = bytes(view[offset:offset + step])
+                piece = bytes(view[offset : offset + step])
                 self._pace(len(piece))
                 pending.append(session.submit(partial(file.write, piece, offset)))
                 if len(pending) >= MAX_PENDING_PIECES:
@@ -217,8 +229,9 @@ class SftpStorage:
             with suppress(base.ObjectMissing):
                 if self._read(name, 0, None, session) == data:
                     return False
-                raise base.ObjectExists(f"{self}: cannot write {name}: it exists, and the server does not replace "
-                                        "files") from None
+                raise base.ObjectExists(
+                    f"{self}: cannot write {name}: it exists, and the server does not replace files"
+                ) from None
             raise
         return True
 
@@ -278,8 +291,15 @@ async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
         if not is_file and attributes.type != asyncssh.FILEXFER_TYPE_DIRECTORY:  # a link, or attributes are missing
             with suppress(*_NOT_FOUND):
                 attributes = await session.sftp.stat(posixpath.join(path, raw))
-        entries.append((raw.decode(errors="surrogateescape"), attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
-                        attributes.size or 0, attributes.mtime, attributes.permissions))
+        entries.append(
+            (
+                raw.decode(errors="surrogateescape"),
+                attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
+                attributes.size or 0,
+                attributes.mtime,
+                attributes.permissions,
+            )
+        )
     return tuple(entries)
 
 

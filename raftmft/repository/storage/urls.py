@@ -19,8 +19,10 @@ _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
 _DNS_LABEL = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 _REGION = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}")
 _KMS_KEY = re.compile(r"[!-~]{1,2048}")
-_AWS_HOST = re.compile(r"(?:(?P<bucket>.+)\.)?(?P<service>s3(?:-fips)?(?:\.dualstack)?"
-                       r"(?:[.-](?P<region>[a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.com(?:\.cn)?)")
+_AWS_HOST = re.compile(
+    r"(?:(?P<bucket>.+)\.)?(?P<service>s3(?:-fips)?(?:\.dualstack)?"
+    r"(?:[.-](?P<region>[a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.com(?:\.cn)?)"
+)
 _SCP = re.compile(r"(?:sftp:)?(?P<login>[^/@]+@(?:\[[^\]/]+\]|[^:/\[]+)):(?P<path>.*)")
 
 
@@ -57,8 +59,9 @@ def directory_of(url: str) -> str:
     return _decoded(match[1]).rstrip("/")
 
 
-def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = "", sse: str = "",
-              sse_kms_key_id: str = "") -> Bucket:
+def bucket_of(
+    url: str, endpoint: str = "", region: str = "", addressing: str = "", sse: str = "", sse_kms_key_id: str = ""
+) -> Bucket:
     """Parses an S3 location. Without a host in `url` or `endpoint`, the bucket is at AWS. Raises ConfigError."""
     if region and not _REGION.fullmatch(region):
         raise ConfigError("--s3-region must be a name like eu-central-1")
@@ -83,7 +86,9 @@ def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = 
         host = aws["service"]
         steps.insert(0, aws["bucket"])
     if not steps or not _BUCKET.fullmatch(steps[0]):
-        raise ConfigError("the location has no valid bucket name; give s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX")
+        raise ConfigError(
+            "the location has no valid bucket name; give s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX"
+        )
     name, *prefix = steps
     if {".", ".."} & set(prefix):
         raise ConfigError("the prefix in the bucket must not contain . or ..")
@@ -91,9 +96,17 @@ def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = 
     if is_virtual and re.fullmatch(r"[\d.]+|.*:.*", host):
         raise ConfigError("--s3-addressing virtual needs a host name, not an IP address")
     is_tls = parts.scheme == "https"
-    return Bucket(is_tls, f"{name}.{host}" if is_virtual else host, parts.port or (443 if is_tls else 80), name,
-                  "".join(f"{step}/" for step in prefix), region or (aws and aws["region"]) or DEFAULT_REGION,
-                  is_virtual, sse, sse_kms_key_id)
+    return Bucket(
+        is_tls,
+        f"{name}.{host}" if is_virtual else host,
+        parts.port or (443 if is_tls else 80),
+        name,
+        "".join(f"{step}/" for step in prefix),
+        region or (aws and aws["region"]) or DEFAULT_REGION,
+        is_virtual,
+        sse,
+        sse_kms_key_id,
+    )
 
 
 def _check_encryption(sse: str, kms_key_id: str) -> None:

@@ -29,20 +29,32 @@ class TokensApi:
         role = Field("role", "text", "the role that the token grants", required=True, choices=ADMIN_ROLES)
         return [
             Operation("GET", tokens, "List the admin tokens", self._list, {"tokens": [TOKEN]}, ADMIN),
-            Operation("POST", tokens, "Create an admin token, which is shown only in this response", self._create,
-                      {"token": str}, ADMIN, body=(name, role)),
+            Operation(
+                "POST",
+                tokens,
+                "Create an admin token, which is shown only in this response",
+                self._create,
+                {"token": str},
+                ADMIN,
+                body=(name, role),
+            ),
             Operation("DELETE", f"{tokens}/{{name}}", "Revoke an admin token", self._revoke, {}, ADMIN, (name,)),
         ]
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        return {"tokens": [{"name": row.name, "role": row.role, "since": iso(row.added_ms), "by": row.added_by}
-                           for row in self._state.machine.admin_tokens.list()]}
+        return {
+            "tokens": [
+                {"name": row.name, "role": row.role, "since": iso(row.added_ms), "by": row.added_by}
+                for row in self._state.machine.admin_tokens.list()
+            ]
+        }
 
     async def _create(self, call: Call) -> Any:
         secret, token_hash = make_secret()
         outcome = await self._epoch.execute(
-            c.AdminTokenAdd(call.body["name"], call.body["role"], token_hash, call.actor))
+            c.AdminTokenAdd(call.body["name"], call.body["role"], token_hash, call.actor)
+        )
         value_of(outcome)
         return {"token": render(outcome.index, secret)}
 

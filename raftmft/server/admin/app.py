@@ -57,13 +57,15 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
     state, machine, epoch = node.state, node.state.machine, node.epoch
     me, links = node.me, node.links
     redundancy = RedundancyCheck(me, links, node.view.facts, node.ports.lasting_relays)
-    survey = Survey(me, links, state, node.repairer, node.placing, node.locator.who_holds, node.fetcher.read,
-                    node.logged.is_here)
+    survey = Survey(
+        me, links, state, node.repairer, node.placing, node.locator.who_holds, node.fetcher.read, node.logged.is_here
+    )
     scrubs = Scrubs(me, links, node.scrubber)
     unreferenced = UnreferencedCounter(me, links, machine, node.storage, node.fetcher.read, node.data_dir.seed)
     about = NodeApi(node)
-    members = MembersApi(me, state, epoch, node.handover, redundancy,
-                         Departure(me, links, node.workers, node.relays.clients))
+    members = MembersApi(
+        me, state, epoch, node.handover, redundancy, Departure(me, links, node.workers, node.relays.clients)
+    )
     features = node.features.all()
     operations = [
         *about.operations(),
@@ -79,8 +81,9 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
         *LogoApi(state, epoch).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *ClusterPreviews(state, epoch, node.view.facts).operations(),
-        *CheckApi(epoch, survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0],
-                  node.divergence.differing).operations(),
+        *CheckApi(
+            epoch, survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0], node.divergence.differing
+        ).operations(),
         *TasksApi(me, links, machine, node.tasks).operations(),
         *GcApi(node.gc, machine).operations(),
         *ScrubApi(scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
@@ -101,6 +104,7 @@ def _after_start(operation: Operation, node: Components) -> Operation:
 
     Scripts take the answer to a command such as `user add` as the sign that they can connect.
     """
+
     async def handler(call: Call) -> Any:
         value = await operation.handler(call)
         if not node.serving.is_set() and node.view.has_quorum():
@@ -113,6 +117,7 @@ def _after_start(operation: Operation, node: Components) -> Operation:
 
 def _recorded(operation: Operation, epoch: Epoch) -> Operation:
     """Wraps an operation that has a `deed`, so that a call from the panel is audited before its handler runs."""
+
     async def handler(call: Call) -> Any:
         if call.caller.ticket:
             await epoch.value(AdminDid(operation.deed.format(**call.path), call.actor))

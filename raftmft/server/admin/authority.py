@@ -19,8 +19,14 @@ from raftmft.server.attention.authority import authority_attention, awaited_name
 from raftmft.server.components import Components
 
 AUTHORITY = {"fingerprint": str, "state": str, "expires": str, "used_by_members": bool, "used_for_clients": bool}
-STATUS = {"authorities": [AUTHORITY], "rotates": str, "overlap_ends": (str, None), "awaited_members": [str],
-          "warning": str, "bundle": str}
+STATUS = {
+    "authorities": [AUTHORITY],
+    "rotates": str,
+    "overlap_ends": (str, None),
+    "awaited_members": [str],
+    "warning": str,
+    "bundle": str,
+}
 DEFAULT_OVERLAP_S = 30 * 86_400
 ADOPTION_WAIT_S, REOPEN_S, POLL_S = 6.0, 1.0, 0.05
 
@@ -34,40 +40,81 @@ class AuthorityApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/ca", "Show the cluster's CA, its rotation, and the bundle for the admin port",
-                      self._status, STATUS),
-            Operation("POST", f"{V1}/ca/rotation", "Replace the cluster's CA and its key", self._rotate, STATUS, ADMIN,
-                      body=(Field("overlap_s", "whole", "seconds until clients see the new CA; default: 30 days",
-                                  high=MAX_OVERLAP_MS // 1000),
-                            Field("allow_offline", "flag", "rotate although members are unreachable"))),
-            Operation("DELETE", f"{V1}/ca/rotation", "End the overlap, so that clients see the new CA immediately",
-                      self._finish, STATUS, ADMIN),
+            Operation(
+                "GET",
+                f"{V1}/ca",
+                "Show the cluster's CA, its rotation, and the bundle for the admin port",
+                self._status,
+                STATUS,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/ca/rotation",
+                "Replace the cluster's CA and its key",
+                self._rotate,
+                STATUS,
+                ADMIN,
+                body=(
+                    Field(
+                        "overlap_s",
+                        "whole",
+                        "seconds until clients see the new CA; default: 30 days",
+                        high=MAX_OVERLAP_MS // 1000,
+                    ),
+                    Field("allow_offline", "flag", "rotate although members are unreachable"),
+                ),
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/ca/rotation",
+                "End the overlap, so that clients see the new CA immediately",
+                self._finish,
+                STATUS,
+                ADMIN,
+            ),
         ]
 
     async def _status(self, _: Call) -> Any:
         machine, authority = self._node.state.machine, self._node.authority
         rows, bundle, switch_ms = authority.rows(), authority.bundle(), authority.switch_ms()
         return {
-            "authorities": [{
-                "fingerprint": fingerprint_of_pem(row.certificate.encode()),
-                "state": "current" if row == rows[0] else "previous" if row.is_trusted or row in bundle else "retired",
-                "expires": iso(int(expires_at(row.certificate.encode()).timestamp() * 1000)),
-                "used_by_members": row.is_trusted, "used_for_clients": row == bundle[-1]} for row in rows],
-            "rotates": iso(due_ms(authority)), "overlap_ends": iso_or_none(switch_ms),
+            "authorities": [
+                {
+                    "fingerprint": fingerprint_of_pem(row.certificate.encode()),
+                    "state": "current"
+                    if row == rows[0]
+                    else "previous"
+                    if row.is_trusted or row in bundle
+                    else "retired",
+                    "expires": iso(int(expires_at(row.certificate.encode()).timestamp() * 1000)),
+                    "used_by_members": row.is_trusted,
+                    "used_for_clients": row == bundle[-1],
+                }
+                for row in rows
+            ],
+            "rotates": iso(due_ms(authority)),
+            "overlap_ends": iso_or_none(switch_ms),
             "awaited_members": awaited_names(machine),
             "warning": "".join(entry.text for entry in authority_attention(machine, authority, now_ms())),
-            "bundle": "".join(row.certificate for row in bundle)}
+            "bundle": "".join(row.certificate for row in bundle),
+        }
 
     async def _rotate(self, call: Call) -> Any:
         node, machine = self._node, self._node.state.machine
         await node.epoch.barrier()
         listed = set(machine.certificates.listed().values()) - {node.seed.me}
-        offline = {row.id: row.name for row in machine.members.list()
-                   if row.id in listed and not await self._is_reachable(row.id)}
+        offline = {
+            row.id: row.name
+            for row in machine.members.list()
+            if row.id in listed and not await self._is_reachable(row.id)
+        }
         if offline and not call.body.get("allow_offline"):
-            raise Rejected(Code.CONFLICT, f"{', '.join(sorted(offline.values()))} cannot be reached, and would get the "
-                           "new key on returning; remove a stolen host first (raftmft member remove NAME --force), or "
-                           "use --allow-offline")
+            raise Rejected(
+                Code.CONFLICT,
+                f"{', '.join(sorted(offline.values()))} cannot be reached, and would get the "
+                "new key on returning; remove a stolen host first (raftmft member remove NAME --force), or "
+                "use --allow-offline",
+            )
         await node.rollover.rotate(call.body.get("overlap_s", DEFAULT_OVERLAP_S) * 1000, call.actor)
         with trio.move_on_after(ADOPTION_WAIT_S):
             while machine.authorities.awaited() - offline.keys():

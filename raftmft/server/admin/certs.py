@@ -30,19 +30,41 @@ class CertsApi:
         which = (Field("which", "text", "a fingerprint (at least its first 16 digits), or a member's name or id"),)
         return [
             Operation("GET", f"{V1}/certs", "List the members' certificates", self._list, {"certs": [CERTIFICATE]}),
-            Operation("POST", f"{V1}/certs", "Renew the certificate of this node", self._renew, {"fingerprint": str},
-                      OPERATOR, deed="cert renew"),
-            Operation("DELETE", f"{V1}/certs/{{which}}",
-                      "Revoke a member's certificate, and immediately disconnect any node that uses it", self._revoke,
-                      {"revoked": [str]}, ADMIN, where=which),
+            Operation(
+                "POST",
+                f"{V1}/certs",
+                "Renew the certificate of this node",
+                self._renew,
+                {"fingerprint": str},
+                OPERATOR,
+                deed="cert renew",
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/certs/{{which}}",
+                "Revoke a member's certificate, and immediately disconnect any node that uses it",
+                self._revoke,
+                {"revoked": [str]},
+                ADMIN,
+                where=which,
+            ),
         ]
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        return {"certs": [
-            {"fingerprint": row.fingerprint, "member": row.member, "name": row.name, "state": row.state,
-             "not_after": iso_or_none(row.not_after_ms), "added": iso(row.added_ms)}
-            for row in self._state.machine.certificates.list()]}
+        return {
+            "certs": [
+                {
+                    "fingerprint": row.fingerprint,
+                    "member": row.member,
+                    "name": row.name,
+                    "state": row.state,
+                    "not_after": iso_or_none(row.not_after_ms),
+                    "added": iso(row.added_ms),
+                }
+                for row in self._state.machine.certificates.list()
+            ]
+        }
 
     async def _renew(self, _: Call) -> Any:
         return {"fingerprint": await self._renewal.renew()}
@@ -50,12 +72,21 @@ class CertsApi:
     async def _revoke(self, call: Call) -> Any:
         await self._epoch.barrier()
         which = call.path["which"]
-        found = [row for row in self._state.machine.certificates.list() if row.state == LISTED and (
-            row.fingerprint == which or (len(which) >= 16 and row.fingerprint.startswith(which))
-            or which in (row.name, row.member))]
+        found = [
+            row
+            for row in self._state.machine.certificates.list()
+            if row.state == LISTED
+            and (
+                row.fingerprint == which
+                or (len(which) >= 16 and row.fingerprint.startswith(which))
+                or which in (row.name, row.member)
+            )
+        ]
         if not found:
-            raise Rejected(Code.NOT_FOUND, f"no listed certificate has the fingerprint or member {which[:64]!r}; "
-                                           "see raftmft cert list")
+            raise Rejected(
+                Code.NOT_FOUND,
+                f"no listed certificate has the fingerprint or member {which[:64]!r}; see raftmft cert list",
+            )
         for row in found:
             if len(self._state.machine.members.list()) > 1:
                 await self._handover.lead(None, other_than=row.member)

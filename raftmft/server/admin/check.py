@@ -15,10 +15,29 @@ from raftmft.node.chunks.survey import Found, Position, Survey
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest
 
-LACKING = {"user": str, "path": str, "version": int, "partial": bool, "size": int, "health": str, "lacking": int,
-           "missing_on": [str], "kind": str, "id": int, "what": str, "remedy": str}
-PAGE = {"files": int, "of": int, "chunks": int, "silent": [str], "lacking": [LACKING], "next": (str, None),
-        "differing": [str]}
+LACKING = {
+    "user": str,
+    "path": str,
+    "version": int,
+    "partial": bool,
+    "size": int,
+    "health": str,
+    "lacking": int,
+    "missing_on": [str],
+    "kind": str,
+    "id": int,
+    "what": str,
+    "remedy": str,
+}
+PAGE = {
+    "files": int,
+    "of": int,
+    "chunks": int,
+    "silent": [str],
+    "lacking": [LACKING],
+    "next": (str, None),
+    "differing": [str],
+}
 _POSITION = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})\.([0-9]{1,18})")
 
 
@@ -28,18 +47,32 @@ class CheckApi:
     `differing()` returns the members whose state is known to differ from this member's.
     """
 
-    def __init__(self, epoch: Epoch, survey: Survey, members: Callable[[], Sequence[MemberRow]],
-                 files: Callable[[], int], differing: Callable[[], set[str]] = set) -> None:
+    def __init__(
+        self,
+        epoch: Epoch,
+        survey: Survey,
+        members: Callable[[], Sequence[MemberRow]],
+        files: Callable[[], int],
+        differing: Callable[[], set[str]] = set,
+    ) -> None:
         self._differing = differing
         self._epoch, self._survey, self._members, self._files = epoch, survey, members, files
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation(
-            "GET", f"{V1}/check", "Check stored content for missing copies; repeat the request until `next` is null",
-            self._check, PAGE, query=(
-                Field("from", "text", "the value of `next` in the previous response; omit it to start a check"),
-                Field("known", "flag", "check only files for which members already know that copies are missing")))]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/check",
+                "Check stored content for missing copies; repeat the request until `next` is null",
+                self._check,
+                PAGE,
+                query=(
+                    Field("from", "text", "the value of `next` in the previous response; omit it to start a check"),
+                    Field("known", "flag", "check only files for which members already know that copies are missing"),
+                ),
+            )
+        ]
 
     async def _check(self, call: Call) -> Any:
         if (text := call.query.get("from")) is None:
@@ -57,13 +90,27 @@ class CheckApi:
 
         def shown(found: Found) -> dict[str, Any]:
             reference, label, health = found
-            return {"user": label.user, "path": label.path, "version": label.version,
-                    "partial": reference.kind is PARTIAL, "size": reference.manifest.size, "health": health.verdict,
-                    "lacking": health.lacking, "missing_on": named(health.missing_on), "kind": reference.kind.name,
-                    "id": reference.key, "what": label.what,
-                    "remedy": reference.kind.remedy.format(key=reference.key) if health.verdict == LOST else ""}
+            return {
+                "user": label.user,
+                "path": label.path,
+                "version": label.version,
+                "partial": reference.kind is PARTIAL,
+                "size": reference.manifest.size,
+                "health": health.verdict,
+                "lacking": health.lacking,
+                "missing_on": named(health.missing_on),
+                "kind": reference.kind.name,
+                "id": reference.key,
+                "what": label.what,
+                "remedy": reference.kind.remedy.format(key=reference.key) if health.verdict == LOST else "",
+            }
 
         return {
-            "files": page.files, "of": self._files(), "chunks": page.chunks, "silent": named(page.silent),
-            "lacking": [shown(found) for found in page.found], "differing": named(self._differing()),
-            "next": None if page.next is None else ".".join(map(str, page.next))}
+            "files": page.files,
+            "of": self._files(),
+            "chunks": page.chunks,
+            "silent": named(page.silent),
+            "lacking": [shown(found) for found in page.found],
+            "differing": named(self._differing()),
+            "next": None if page.next is None else ".".join(map(str, page.next)),
+        }

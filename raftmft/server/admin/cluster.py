@@ -25,32 +25,91 @@ from raftmft.server.features import FEATURES
 
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
-MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host": str, "sftp_port": int,
-          "peer_port": int, "gossip_port": int, "version": str, "feature_level": int, "state": str,
-          "https": (str, None)}
+MEMBER = {
+    "name": str,
+    "id": str,
+    "mode": str,
+    "weight": int,
+    "zone": str,
+    "host": str,
+    "sftp_port": int,
+    "peer_port": int,
+    "gossip_port": int,
+    "version": str,
+    "feature_level": int,
+    "state": str,
+    "https": (str, None),
+}
 STATUS = {
-    "cluster": str, "verdict": str, "reasons": [str], "leader": (str, None), "term": int, "commit_index": int,
-    "availability": str, "configuration_warnings": [str], "copies": {"kept": int, "configured": int},
+    "cluster": str,
+    "verdict": str,
+    "reasons": [str],
+    "leader": (str, None),
+    "term": int,
+    "commit_index": int,
+    "availability": str,
+    "configuration_warnings": [str],
+    "copies": {"kept": int, "configured": int},
     "broken_rules": [{"name": str, "problems": [str], "affects_inspection": bool}],
-    "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
+    "can_lose": {"members": int, "disks": int},
+    "under_replicated": int,
+    "feature_level": int,
     "voting": {"voters": [str], "non_voters": [str], "quorum": int, "limit": int},
-    "under_replicated_note": str, "can_lose_note": str, "member_problems": [str], "attention": [ENTRY],
-    "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
+    "under_replicated_note": str,
+    "can_lose_note": str,
+    "member_problems": [str],
+    "attention": [ENTRY],
+    "live_bytes": int,
+    "reclaimable_bytes": int,
+    "room_bytes": int,
+    "partial_bytes": int,
+    "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
-    "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
-    "restore": (RESTORE, None), "last_restore": (LAST_RESTORE, None),
+    "backups": [TARGET_HEALTH],
+    "key_export": KEY_EXPORT,
+    "paused": (PAUSED, None),
+    "restore": (RESTORE, None),
+    "last_restore": (LAST_RESTORE, None),
     **{key: shape for feature in FEATURES for key, shape in feature.status_keys.items()},
     "zones": [{"name": str, "members": [str], "can_lose": bool, "reason": str}],
-    "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
-                 "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,
-                 "disk": str, "disk_size_bytes": int, "room_bytes": int, "live_bytes": int, "reclaimable_bytes": int,
-                 "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool,
-                 "copy_lag": ({"bytes": int, "seconds": int, "is_growing": bool}, None),
-                 "health": str, "health_reason": str, "has_share": bool, "log_sync_s": (float, None),
-                 "content_sync_s": (float, None), "lag_s": (float, None),
-                 "round_trip_s": (float, None), "majority_round_trip_s": (float, None), "is_distant": bool,
-                 "distance_reason": str,
-                 "score": (float, None), "score_cause": str}]}
+    "members": [
+        {
+            "name": str,
+            "zone": str,
+            "mode": str,
+            "role": str,
+            "state": str,
+            "applied_index": int,
+            "sessions": int,
+            "load": float,
+            "disk_free_bytes": int,
+            "version": str,
+            "feature_level": int,
+            "disk": str,
+            "disk_size_bytes": int,
+            "room_bytes": int,
+            "live_bytes": int,
+            "reclaimable_bytes": int,
+            "missing_chunks": int,
+            "serves": bool,
+            "why": str,
+            "is_reporting": bool,
+            "copy_lag": ({"bytes": int, "seconds": int, "is_growing": bool}, None),
+            "health": str,
+            "health_reason": str,
+            "has_share": bool,
+            "log_sync_s": (float, None),
+            "content_sync_s": (float, None),
+            "lag_s": (float, None),
+            "round_trip_s": (float, None),
+            "majority_round_trip_s": (float, None),
+            "is_distant": bool,
+            "distance_reason": str,
+            "score": (float, None),
+            "score_cause": str,
+        }
+    ],
+}
 
 
 class NodeApi:
@@ -66,12 +125,23 @@ class NodeApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/status", "Show the cluster's health and how many failures it can tolerate",
-                      self._get_status, STATUS),
-            Operation("GET", f"{V1}/version", "Show this node's version and the highest feature level that it supports",
-                      self._get_version, {"version": str, "feature_level": int}),
-            Operation("GET", f"{V1}/members", "List the members of the cluster", self._get_members,
-                      {"members": [MEMBER]}),
+            Operation(
+                "GET",
+                f"{V1}/status",
+                "Show the cluster's health and how many failures it can tolerate",
+                self._get_status,
+                STATUS,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/version",
+                "Show this node's version and the highest feature level that it supports",
+                self._get_version,
+                {"version": str, "feature_level": int},
+            ),
+            Operation(
+                "GET", f"{V1}/members", "List the members of the cluster", self._get_members, {"members": [MEMBER]}
+            ),
         ]
 
     async def _healthz(self, _: Request) -> Response:
@@ -95,8 +165,23 @@ class NodeApi:
         with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
             await self._node.epoch.barrier()
         states, urls = self._node.view.states(), self._node.ports.urls()
-        return {"members": [
-            {"name": m.name, "id": m.id, "mode": m.mode, "weight": m.weight, "zone": m.zone, "host": m.host,
-             "sftp_port": m.sftp_port, "peer_port": m.peer_port, "gossip_port": m.gossip_port, "version": m.version,
-             "feature_level": m.supports, "state": states.get(m.id, "dead"), "https": urls.get(m.id)}
-            for m in sorted(self._node.view.members(), key=lambda m: m.name)]}
+        return {
+            "members": [
+                {
+                    "name": m.name,
+                    "id": m.id,
+                    "mode": m.mode,
+                    "weight": m.weight,
+                    "zone": m.zone,
+                    "host": m.host,
+                    "sftp_port": m.sftp_port,
+                    "peer_port": m.peer_port,
+                    "gossip_port": m.gossip_port,
+                    "version": m.version,
+                    "feature_level": m.supports,
+                    "state": states.get(m.id, "dead"),
+                    "https": urls.get(m.id),
+                }
+                for m in sorted(self._node.view.members(), key=lambda m: m.name)
+            ]
+        }

@@ -29,15 +29,31 @@ class ConfigApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         key = (Field("key", "text", "the option's key, like login.limit_s"),)
-        value = Field("value", "text", "the new value as a string; an empty string restores the default",
-                      required=True, most=MAX_CERTIFICATES_CHARS)
+        value = Field(
+            "value",
+            "text",
+            "the new value as a string; an empty string restores the default",
+            required=True,
+            most=MAX_CERTIFICATES_CHARS,
+        )
         return [
-            Operation("GET", f"{V1}/config", "List the cluster-wide options with their values and defaults", self._list,
-                      {"options": [OPTION]}),
+            Operation(
+                "GET",
+                f"{V1}/config",
+                "List the cluster-wide options with their values and defaults",
+                self._list,
+                {"options": [OPTION]},
+            ),
             Operation("GET", f"{V1}/config/{{key}}", "Show a cluster-wide option", self._get, OPTION, where=key),
-            Operation("PUT", f"{V1}/config/{{key}}", "Set a cluster-wide option; `done` is false if a second keeper "
-                                                     "must repeat the request",
-                      self._set, {"value": str, "done": bool}, where=key, body=(value,)),
+            Operation(
+                "PUT",
+                f"{V1}/config/{{key}}",
+                "Set a cluster-wide option; `done` is false if a second keeper must repeat the request",
+                self._set,
+                {"value": str, "done": bool},
+                where=key,
+                body=(value,),
+            ),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -48,8 +64,9 @@ class ConfigApi:
         await self._epoch.barrier()
         row = self._state.machine.options.row(call.path["key"])
         if row is None:
-            raise Rejected(Code.NOT_FOUND,
-                           f"there is no option '{call.path['key'][:64]}'; known are {', '.join(OPTIONS)}")
+            raise Rejected(
+                Code.NOT_FOUND, f"there is no option '{call.path['key'][:64]}'; known are {', '.join(OPTIONS)}"
+            )
         return asdict(row)
 
     async def _set(self, call: Call) -> Any:

@@ -17,16 +17,37 @@ from raftmft.server.doctor.tls_sessions import TlsSessionCheck
 def doctor_operation(node: Components) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     machine, features = node.state.machine, node.features.all()
-    doctor = Doctor(node.me, node.settings, node.data_dir, node.view, node.links, node.gossip, node.dial,
-                    node.had_crashed, lambda: node.admin_tls.validity, lambda: https.examine(node.ports),
-                    [lambda: ftp.examine(node.ports, node.settings, machine.options, node.ports.gateways()),
-                     lambda: gateways.examine(machine, node.ports.gateways()), TlsSessionCheck(node).examine])
+    doctor = Doctor(
+        node.me,
+        node.settings,
+        node.data_dir,
+        node.view,
+        node.links,
+        node.gossip,
+        node.dial,
+        node.had_crashed,
+        lambda: node.admin_tls.validity,
+        lambda: https.examine(node.ports),
+        [
+            lambda: ftp.examine(node.ports, node.settings, machine.options, node.ports.gateways()),
+            lambda: gateways.examine(machine, node.ports.gateways()),
+            TlsSessionCheck(node).examine,
+        ],
+    )
 
     async def examine(_: Call) -> Any:
-        findings = [*await doctor.examine(), *clock_findings(machine, now_ms()),
-                    *(one for feature in features for one in feature.findings(now_ms()))]
+        findings = [
+            *await doctor.examine(),
+            *clock_findings(machine, now_ms()),
+            *(one for feature in features for one in feature.findings(now_ms())),
+        ]
         return {"findings": [asdict(finding) for finding in findings]}
 
-    return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,
-                     {"findings": [{"check": str, "verdict": str, "found": str, "advice": str, "is_advisory": bool}]},
-                     OPERATOR)
+    return Operation(
+        "GET",
+        f"{V1}/doctor",
+        "Diagnose this host and its connections to the other members",
+        examine,
+        {"findings": [{"check": str, "verdict": str, "found": str, "advice": str, "is_advisory": bool}]},
+        OPERATOR,
+    )

@@ -43,18 +43,42 @@ class DocumentsApi:
         """Returns the operations."""
         applied = {"changes": [str], "skipped": [str], "warnings": [str], "losses": [str]}
         return [
-            Operation("GET", f"{V1}/export", "Export the whole configuration as one document, without secrets",
-                      self._export, role=ADMIN, query=(_HASHES,), is_large=True),
-            Operation("GET", f"{V1}/export/left-out", "List the parts of this cluster that an export does not contain",
-                      self._left_out, {"left_out": [str]}, ADMIN, query=(_HASHES,)),
+            Operation(
+                "GET",
+                f"{V1}/export",
+                "Export the whole configuration as one document, without secrets",
+                self._export,
+                role=ADMIN,
+                query=(_HASHES,),
+                is_large=True,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/export/left-out",
+                "List the parts of this cluster that an export does not contain",
+                self._left_out,
+                {"left_out": [str]},
+                ADMIN,
+                query=(_HASHES,),
+            ),
             Operation("GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema),
-            Operation("POST", f"{V1}/apply",
-                      "Apply a configuration document, either completely or not at all; some sections need the role "
-                      "admin", self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, is_large=True, body=(
-                          Field("document", "object", "the configuration, in the format of an export", required=True),
-                          SECRETS, Field("dry_run", "flag", "report the changes without applying them"),
-                          Field("prune", "flag", "remove resources that the document's sections do not list"),
-                          Field("only_new", "flag", "add new resources, and leave existing ones unchanged"))),
+            Operation(
+                "POST",
+                f"{V1}/apply",
+                "Apply a configuration document, either completely or not at all; some sections need the role admin",
+                self._apply,
+                applied,
+                OPERATOR,
+                most_bytes=MAX_DOCUMENT_BYTES,
+                is_large=True,
+                body=(
+                    Field("document", "object", "the configuration, in the format of an export", required=True),
+                    SECRETS,
+                    Field("dry_run", "flag", "report the changes without applying them"),
+                    Field("prune", "flag", "remove resources that the document's sections do not list"),
+                    Field("only_new", "flag", "add new resources, and leave existing ones unchanged"),
+                ),
+            ),
         ]
 
     async def _export(self, call: Call) -> Any:
@@ -72,23 +96,46 @@ class DocumentsApi:
     async def _apply(self, call: Call) -> Any:
         document = call.body["document"]
         prune, dry_run = call.body.get("prune", False), call.body.get("dry_run", False)
-        reserved = [name for name, section in SECTIONS.items()
-                    if section.needs_admin and (document.get(name) or (prune and name in document))]
+        reserved = [
+            name
+            for name, section in SECTIONS.items()
+            if section.needs_admin and (document.get(name) or (prune and name in document))
+        ]
         if reserved and call.caller.role != ADMIN:
             raise Rejected(Code.PERMISSION, f"these sections need the role admin: {', '.join(reserved)}; omit them")
         keyring = Keyring(DryRunVault(self._vault) if dry_run else self._vault)
 
         def prepare(stored: Stored) -> tuple[list[Step], dict[str, list[str]]]:
-            plan = planning.fill(Plan(stored, keyring, document, call.body.get("secrets", {}), call.actor, now_ms(),
-                                      prune, call.body.get("only_new", False)))
+            plan = planning.fill(
+                Plan(
+                    stored,
+                    keyring,
+                    document,
+                    call.body.get("secrets", {}),
+                    call.actor,
+                    now_ms(),
+                    prune,
+                    call.body.get("only_new", False),
+                )
+            )
             release(document)
             release(vars(stored))
-            return plan.steps, {"changes": plan.changes, "skipped": plan.skipped, "warnings": plan.warnings,
-                                "losses": plan.losses}
+            return plan.steps, {
+                "changes": plan.changes,
+                "skipped": plan.skipped,
+                "warnings": plan.warnings,
+                "losses": plan.losses,
+            }
 
         steps, report = await self._read(prepare)
-        await run_plan(self._epoch, self._state, _handed_over(steps), call.actor, dry_run=dry_run,
-                       on_encoded=resume_full_collections)
+        await run_plan(
+            self._epoch,
+            self._state,
+            _handed_over(steps),
+            call.actor,
+            dry_run=dry_run,
+            on_encoded=resume_full_collections,
+        )
         return report
 
     async def _read(self, work: Callable[[Stored], T]) -> T:

@@ -25,12 +25,27 @@ class DrillsApi:
         """Returns the operations."""
         path, name = f"{V1}/members/{{name}}/fault", (Field("name", "text", "the member's name or id"),)
         return [
-            Operation("GET", path, "Show the fault that a drill has injected into a member, and whether it is ready",
-                      self._get, {"fault": str, "not_ready": str, "kinds": [str]}, where=name),
-            Operation("POST", path, "Inject a temporary fault into a member, if the cluster can tolerate it",
-                      self._begin, {}, where=name, body=(
-                          Field("kind", "text", "the kind of fault", required=True, choices=KINDS),
-                          Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS)))]
+            Operation(
+                "GET",
+                path,
+                "Show the fault that a drill has injected into a member, and whether it is ready",
+                self._get,
+                {"fault": str, "not_ready": str, "kinds": [str]},
+                where=name,
+            ),
+            Operation(
+                "POST",
+                path,
+                "Inject a temporary fault into a member, if the cluster can tolerate it",
+                self._begin,
+                {},
+                where=name,
+                body=(
+                    Field("kind", "text", "the kind of fault", required=True, choices=KINDS),
+                    Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS),
+                ),
+            ),
+        ]
 
     async def _get(self, call: Call) -> Any:
         return await self._faults.standing((await self._member(call)).id)
@@ -39,6 +54,7 @@ class DrillsApi:
         member, kind = await self._member(call), call.body["kind"]
         await self._epoch.value(AdminDid(f"drill: {kind} of {member.name} is asked for", call.actor))
         if refusal := await self._faults.begin(member.id, kind, call.body["seconds"]):
-            raise Rejected(Code.CONFLICT,
-                           f"cannot inject the fault {kind} into {member.name}: {refusal}; see raftmft status")
+            raise Rejected(
+                Code.CONFLICT, f"cannot inject the fault {kind} into {member.name}: {refusal}; see raftmft status"
+            )
         return {}

@@ -24,11 +24,23 @@ from raftmft.wire.gateway import IMPLICIT_FTPS
 
 _TEXT = (str, None)
 CLIENT_CAS = {"client_cas": [{"fingerprint": str, "subject": str, "expires": str, "has_client_usage": bool}]}
-_HOST = {"name": str, "is_known": bool, "explicit": _TEXT, "implicit": _TEXT, "passive_ports": _TEXT,
-         "advertise": _TEXT, "unavailable": _TEXT}
-FTP = {"members": [_HOST], "gateways": [_HOST],
-       "options": [{"key": str, "value": str}], "problem": str,
-       "certificate": ({"source": str, "names": [str], "expires": str}, None), **CLIENT_CAS}
+_HOST = {
+    "name": str,
+    "is_known": bool,
+    "explicit": _TEXT,
+    "implicit": _TEXT,
+    "passive_ports": _TEXT,
+    "advertise": _TEXT,
+    "unavailable": _TEXT,
+}
+FTP = {
+    "members": [_HOST],
+    "gateways": [_HOST],
+    "options": [{"key": str, "value": str}],
+    "problem": str,
+    "certificate": ({"source": str, "names": [str], "expires": str}, None),
+    **CLIENT_CAS,
+}
 
 
 class FtpApi:
@@ -40,29 +52,61 @@ class FtpApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         path = f"{V1}/ftp/client-cas"
-        pem = Field("certificate", "text", "one or more CA certificates in PEM format", required=True,
-                    most=MAX_CERTIFICATES_CHARS)
+        pem = Field(
+            "certificate",
+            "text",
+            "one or more CA certificates in PEM format",
+            required=True,
+            most=MAX_CERTIFICATES_CHARS,
+        )
         return [
-            Operation("GET", f"{V1}/ftp", "Show the members' FTP ports, the FTP options and this node's certificate",
-                      self._get, FTP),
+            Operation(
+                "GET",
+                f"{V1}/ftp",
+                "Show the members' FTP ports, the FTP options and this node's certificate",
+                self._get,
+                FTP,
+            ),
             Operation("GET", path, "List the CAs of FTPS client certificates", self._list, CLIENT_CAS),
-            Operation("POST", path, "Trust a CA for FTPS client certificates", self._add,
-                      {**CLIENT_CAS, "warnings": [str]}, body=(pem,)),
-            Operation("DELETE", f"{path}/{{fingerprint}}", "Stop trusting a CA for FTPS client certificates",
-                      self._remove, CLIENT_CAS, where=(Field("fingerprint", "text", "the CA's SHA-256 fingerprint"),))]
+            Operation(
+                "POST",
+                path,
+                "Trust a CA for FTPS client certificates",
+                self._add,
+                {**CLIENT_CAS, "warnings": [str]},
+                body=(pem,),
+            ),
+            Operation(
+                "DELETE",
+                f"{path}/{{fingerprint}}",
+                "Stop trusting a CA for FTPS client certificates",
+                self._remove,
+                CLIENT_CAS,
+                where=(Field("fingerprint", "text", "the CA's SHA-256 fingerprint"),),
+            ),
+        ]
 
     async def _get(self, _: Call) -> Any:
         ports, options = self._node.ports, self._node.state.machine.options
-        members = [{"name": member.name, "is_known": ftp is not None, **_shown(member.host, ftp or MemberFtp())}
-                   for member, ftp in await ports.ftp_members.collect()]
+        members = [
+            {"name": member.name, "is_known": ftp is not None, **_shown(member.host, ftp or MemberFtp())}
+            for member, ftp in await ports.ftp_members.collect()
+        ]
         rows = [options.row(key) for key in OPTIONS if key.startswith("ftp.") and key != FTP_CAS_KEY]
         certificate = ports.certificate if ports.ftp else None
-        return {"members": members, "options": [{"key": row.key, "value": row.value} for row in rows if row],
-                "gateways": [_gateway(one) for one in ports.gateways() if one.may_have_ftps],
-                "problem": ports.certificates.problem if ports.ftp else "", **self._client_cas(),
-                "certificate": certificate and {
-                    "source": certificate.source, "names": list(certificate.names),
-                    "expires": iso(int(certificate.end_s * 1000))}}
+        return {
+            "members": members,
+            "options": [{"key": row.key, "value": row.value} for row in rows if row],
+            "gateways": [_gateway(one) for one in ports.gateways() if one.may_have_ftps],
+            "problem": ports.certificates.problem if ports.ftp else "",
+            **self._client_cas(),
+            "certificate": certificate
+            and {
+                "source": certificate.source,
+                "names": list(certificate.names),
+                "expires": iso(int(certificate.end_s * 1000)),
+            },
+        }
 
     async def _list(self, _: Call) -> Any:
         await self._node.epoch.barrier()
@@ -76,10 +120,14 @@ class FtpApi:
             raise BadRequest("the text contains no certificate; give the CA's certificate in PEM format")
         stored = await self._stored()
         answer = await self._replace(stored, tuple(dict.fromkeys((*stored, *added))), call.actor)
-        return answer | {"warnings": [
-            f"{one.subject or one.fingerprint} lacks the clientAuth usage, so trusting it is not enough; also accept "
-            "each partner's certificate with raftmft ftp client-cert accept USER FILE"
-            for one in map(describe, added) if not one.has_client_usage]}
+        return answer | {
+            "warnings": [
+                f"{one.subject or one.fingerprint} lacks the clientAuth usage, so trusting it is not enough; also accept "
+                "each partner's certificate with raftmft ftp client-cert accept USER FILE"
+                for one in map(describe, added)
+                if not one.has_client_usage
+            ]
+        }
 
     async def _remove(self, call: Call) -> Any:
         with validating():
@@ -104,20 +152,32 @@ class FtpApi:
 
     def _client_cas(self) -> dict[str, Any]:
         authorities = map(describe, self._node.state.machine.options.get(FTP_CAS_KEY))
-        return {"client_cas": [{"fingerprint": one.fingerprint, "subject": one.subject,
-                                "has_client_usage": one.has_client_usage,
-                                "expires": iso(int(one.expires.timestamp() * 1000))} for one in authorities]}
+        return {
+            "client_cas": [
+                {
+                    "fingerprint": one.fingerprint,
+                    "subject": one.subject,
+                    "has_client_usage": one.has_client_usage,
+                    "expires": iso(int(one.expires.timestamp() * 1000)),
+                }
+                for one in authorities
+            ]
+        }
 
 
 def _gateway(gateway: KnownGateway) -> dict[str, Any]:
     report = gateway.report
-    ftp = MemberFtp(report.ports.get(FTPS, 0), report.ports.get(IMPLICIT_FTPS, 0), report.passive_ports,
-                    report.advertise)
+    ftp = MemberFtp(
+        report.ports.get(FTPS, 0), report.ports.get(IMPLICIT_FTPS, 0), report.passive_ports, report.advertise
+    )
     return {"name": gateway.name, "is_known": gateway.is_connected, **_shown(report.listen or "*", ftp)}
 
 
 def _shown(host: str, ftp: MemberFtp) -> dict[str, str | None]:
-    return {"explicit": address_text(host, ftp.port) if ftp.port else None,
-            "implicit": address_text(host, ftp.implicit_port) if ftp.implicit_port else None,
-            "passive_ports": ftp.passive_ports or None, "advertise": ftp.advertise or None,
-            "unavailable": ftp.unavailable or None}
+    return {
+        "explicit": address_text(host, ftp.port) if ftp.port else None,
+        "implicit": address_text(host, ftp.implicit_port) if ftp.implicit_port else None,
+        "passive_ports": ftp.passive_ports or None,
+        "advertise": ftp.advertise or None,
+        "unavailable": ftp.unavailable or None,
+    }

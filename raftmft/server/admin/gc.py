@@ -18,10 +18,15 @@ from raftmft.server.admin.members import select_members
 from raftmft.text.display import clipped
 
 _NUMBERS = ("queued", "queue_age_s", "deleted_bytes", "counted", "disagreements")
-GC = {"audit_days": int, "members": [{
-    "name": str, "state": str, **dict.fromkeys(_NUMBERS, int), "audited": (str, None), "problem": str}]}
-_ACTIONS = {AUDIT: "Start an audit of the reference counts", CANCEL: "Cancel the audit of the reference counts",
-            REBUILD: "Build the reference counts again"}
+GC = {
+    "audit_days": int,
+    "members": [{"name": str, "state": str, **dict.fromkeys(_NUMBERS, int), "audited": (str, None), "problem": str}],
+}
+_ACTIONS = {
+    AUDIT: "Start an audit of the reference counts",
+    CANCEL: "Cancel the audit of the reference counts",
+    REBUILD: "Build the reference counts again",
+}
 MAX_PROBLEM_CHARS = 500
 
 
@@ -34,9 +39,22 @@ class GcApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         member = Field("member", "text", "a member's name or id; default: all")
-        return [Operation("GET", f"{V1}/gc", "Show each member's deletion queue and last audit", self._show, GC),
-                *(Operation("POST", f"{V1}/gc/{action}", summary, partial(self._act, action), GC, role=OPERATOR,
-                            body=(member,), deed=f"gc {action}") for action, summary in _ACTIONS.items())]
+        return [
+            Operation("GET", f"{V1}/gc", "Show each member's deletion queue and last audit", self._show, GC),
+            *(
+                Operation(
+                    "POST",
+                    f"{V1}/gc/{action}",
+                    summary,
+                    partial(self._act, action),
+                    GC,
+                    role=OPERATOR,
+                    body=(member,),
+                    deed=f"gc {action}",
+                )
+                for action, summary in _ACTIONS.items()
+            ),
+        ]
 
     async def _show(self, _: Call) -> Any:
         return await self._ask(STATUS, None)
@@ -49,16 +67,25 @@ class GcApi:
     async def _ask(self, action: str, name: str | None) -> dict[str, Any]:
         ids = {row.name: row.id for row in select_members(self._machine.members.list(), name)}
         answers = await self._control.ask(action, ids.values())
-        return {"audit_days": self._machine.options.get(GC_AUDIT_KEY),
-                "members": [{"name": name, **_status(answers[ids[name]])} for name in sorted(ids)]}
+        return {
+            "audit_days": self._machine.options.get(GC_AUDIT_KEY),
+            "members": [{"name": name, **_status(answers[ids[name]])} for name in sorted(ids)],
+        }
 
 
 def _status(answer: Any) -> dict[str, Any]:
     """Converts a member's reply. An error or a malformed reply gives the state `silent`."""
     try:
-        return {"state": clipped(str(answer["state"])), **{key: int(answer[key]) for key in _NUMBERS},
-                "audited": iso(max(0, int(answer["audited_ms"]))) if answer["audited_ms"] else None,
-                "problem": clipped(str(answer["problem"]), MAX_PROBLEM_CHARS)}
+        return {
+            "state": clipped(str(answer["state"])),
+            **{key: int(answer[key]) for key in _NUMBERS},
+            "audited": iso(max(0, int(answer["audited_ms"]))) if answer["audited_ms"] else None,
+            "problem": clipped(str(answer["problem"]), MAX_PROBLEM_CHARS),
+        }
     except (KeyError, TypeError, ValueError, OverflowError):
-        return {"state": "silent", **dict.fromkeys(_NUMBERS, 0), "audited": None,
-                "problem": clipped(answer, MAX_PROBLEM_CHARS) if isinstance(answer, str) else "its reply is malformed"}
+        return {
+            "state": "silent",
+            **dict.fromkeys(_NUMBERS, 0),
+            "audited": None,
+            "problem": clipped(answer, MAX_PROBLEM_CHARS) if isinstance(answer, str) else "its reply is malformed",
+        }

@@ -33,22 +33,56 @@ class HostKeysApi:
         """Returns the operations."""
         return [
             Operation("GET", f"{V1}/hostkeys", "List the SSH host keys", self._list, KEYS),
-            Operation("POST", f"{V1}/hostkeys",
-                      "Import a host key, which replaces the key of the same type, or generate a missing one",
-                      self._add, KEYS, ADMIN, body=(
-                          Field("private_key", "text", "an OpenSSH private key without a passphrase", most=MAX_BYTES),
-                          Field("type", "text", "instead of private_key: generate a key of this type if none exists",
-                                choices=tuple(NAMES)))),
-            Operation("POST", f"{V1}/hostkeys/rotation",
-                      "Start a rotation: generate a successor for each host key, and announce it to clients",
-                      self._rotate, KEYS, ADMIN, body=(
-                          Field("overlap_s", "whole", "seconds until the new keys are used; default: 30 days",
-                                high=MAX_OVERLAP_MS // 1000),)),
-            Operation("DELETE", f"{V1}/hostkeys/rotation", "Finish a rotation early, and use the new keys immediately",
-                      self._end_overlap, KEYS, ADMIN),
-            Operation("DELETE", f"{V1}/hostkeys", "Remove a host key, or the record of a previous one", self._remove,
-                      KEYS, ADMIN, query=(
-                          Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True, most=64),)),
+            Operation(
+                "POST",
+                f"{V1}/hostkeys",
+                "Import a host key, which replaces the key of the same type, or generate a missing one",
+                self._add,
+                KEYS,
+                ADMIN,
+                body=(
+                    Field("private_key", "text", "an OpenSSH private key without a passphrase", most=MAX_BYTES),
+                    Field(
+                        "type",
+                        "text",
+                        "instead of private_key: generate a key of this type if none exists",
+                        choices=tuple(NAMES),
+                    ),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/hostkeys/rotation",
+                "Start a rotation: generate a successor for each host key, and announce it to clients",
+                self._rotate,
+                KEYS,
+                ADMIN,
+                body=(
+                    Field(
+                        "overlap_s",
+                        "whole",
+                        "seconds until the new keys are used; default: 30 days",
+                        high=MAX_OVERLAP_MS // 1000,
+                    ),
+                ),
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/hostkeys/rotation",
+                "Finish a rotation early, and use the new keys immediately",
+                self._end_overlap,
+                KEYS,
+                ADMIN,
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/hostkeys",
+                "Remove a host key, or the record of a previous one",
+                self._remove,
+                KEYS,
+                ADMIN,
+                query=(Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True, most=64),),
+            ),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -100,5 +134,11 @@ class HostKeysApi:
 
 
 def _described(key: HostKey) -> dict[str, Any]:
-    return {"type": key.kind, "fingerprint": key.fingerprint, "state": key.state, "since": iso(key.since_ms),
-            "current_from": iso_or_none(key.due_ms), "line": key.line}
+    return {
+        "type": key.kind,
+        "fingerprint": key.fingerprint,
+        "state": key.state,
+        "since": iso(key.since_ms),
+        "current_from": iso_or_none(key.due_ms),
+        "line": key.line,
+    }

@@ -8,9 +8,13 @@ from raftmft.core.audit.formats import iso
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.server.components import Components
 
-HTTPS = {"public_url": str, "ca": str, "problem": str,
-         "certificate": ({"source": str, "names": [str], "expires": str}, None),
-         "members": [{"name": str, "url": (str, None), "certificate_group": (int, None)}]}
+HTTPS = {
+    "public_url": str,
+    "ca": str,
+    "problem": str,
+    "certificate": ({"source": str, "names": [str], "expires": str}, None),
+    "members": [{"name": str, "url": (str, None), "certificate_group": (int, None)}],
+}
 
 
 class HttpsApi:
@@ -21,8 +25,16 @@ class HttpsApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("GET", f"{V1}/https", "Show the members' HTTPS addresses, this node's certificate, and the "
-                                                "CA of the cluster's own certificate", self._get, HTTPS)]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/https",
+                "Show the members' HTTPS addresses, this node's certificate, and the "
+                "CA of the cluster's own certificate",
+                self._get,
+                HTTPS,
+            )
+        ]
 
     async def _get(self, _: Call) -> Any:
         node = self._node
@@ -31,11 +43,22 @@ class HttpsApi:
         members = []
         for member in sorted(node.view.members(), key=lambda member: member.name):
             audience = loads.get(member.id, {}).get("https_audience")
-            members.append({"name": member.name, "url": urls.get(member.id),
-                            "certificate_group": groups.setdefault(audience, len(groups) + 1) if audience else None})
+            members.append(
+                {
+                    "name": member.name,
+                    "url": urls.get(member.id),
+                    "certificate_group": groups.setdefault(audience, len(groups) + 1) if audience else None,
+                }
+            )
         return {
-            "public_url": node.ports.public_url, "ca": node.ports.authority().decode(),
-            "problem": node.ports.certificates.problem, "members": members,
-            "certificate": certificate and {
-                "source": certificate.source, "names": list(certificate.names),
-                "expires": iso(int(certificate.end_s * 1000))}}
+            "public_url": node.ports.public_url,
+            "ca": node.ports.authority().decode(),
+            "problem": node.ports.certificates.problem,
+            "members": members,
+            "certificate": certificate
+            and {
+                "source": certificate.source,
+                "names": list(certificate.names),
+                "expires": iso(int(certificate.end_s * 1000)),
+            },
+        }

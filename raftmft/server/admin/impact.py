@@ -36,26 +36,58 @@ class ClusterPreviews(Previews):
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            self._route("ftp client-ca remove", ADMIN, partial(self._by_name, cluster.client_ca_removal),
-                        Field("name", "text", "the CA's SHA-256 fingerprint", required=True)),
-            self._route("ftp client-cert remove", OPERATOR, self._client_cert_remove, name_field("user"),
-                        Field("fingerprint", "text", "the certificate's SHA-256 fingerprint", required=True)),
+            self._route(
+                "ftp client-ca remove",
+                ADMIN,
+                partial(self._by_name, cluster.client_ca_removal),
+                Field("name", "text", "the CA's SHA-256 fingerprint", required=True),
+            ),
+            self._route(
+                "ftp client-cert remove",
+                OPERATOR,
+                self._client_cert_remove,
+                name_field("user"),
+                Field("fingerprint", "text", "the certificate's SHA-256 fingerprint", required=True),
+            ),
             self._route("member remove", ADMIN, self._member_remove, name_field("member"), FORCE),
-            self._route("member set-mode", OPERATOR, self._member_mode, name_field("member"),
-                        Field("mode", "text", "the new mode", required=True)),
-            self._route("cert revoke", ADMIN, self._cert_revoke,
-                        Field("which", "text", "a certificate's fingerprint, or a member's name", required=True)),
-            self._route("ca rotate", ADMIN, self._ca_rotate,
-                        Field("overlap_s", "whole", "seconds until clients see the new CA")),
+            self._route(
+                "member set-mode",
+                OPERATOR,
+                self._member_mode,
+                name_field("member"),
+                Field("mode", "text", "the new mode", required=True),
+            ),
+            self._route(
+                "cert revoke",
+                ADMIN,
+                self._cert_revoke,
+                Field("which", "text", "a certificate's fingerprint, or a member's name", required=True),
+            ),
+            self._route(
+                "ca rotate", ADMIN, self._ca_rotate, Field("overlap_s", "whole", "seconds until clients see the new CA")
+            ),
             self._route("ca finish", ADMIN, self._ca_finish),
-            self._route("config set", ADMIN, self._config_set, Field("key", "text", "the option's key", required=True),
-                        Field("value", "text", "the new value; omit it for the default")),
+            self._route(
+                "config set",
+                ADMIN,
+                self._config_set,
+                Field("key", "text", "the option's key", required=True),
+                Field("value", "text", "the new value; omit it for the default"),
+            ),
             self._route("hostkey remove", ADMIN, self._host_key_remove, FINGERPRINT),
-            self._route("hostkey rotate", ADMIN, self._host_key_rotate,
-                        Field("now", "flag", "preview the command with --now"),
-                        Field("overlap_s", "whole", "seconds until the new keys are used")),
-            self._route("hostkey import", ADMIN, self._host_key_import,
-                        Field("type", "text", "the new key's type, like ssh-ed25519", required=True)),
+            self._route(
+                "hostkey rotate",
+                ADMIN,
+                self._host_key_rotate,
+                Field("now", "flag", "preview the command with --now"),
+                Field("overlap_s", "whole", "seconds until the new keys are used"),
+            ),
+            self._route(
+                "hostkey import",
+                ADMIN,
+                self._host_key_import,
+                Field("type", "text", "the new key's type, like ssh-ed25519", required=True),
+            ),
             self._route("admin remove", ADMIN, partial(self._keeper_remove, ""), name_field("administrator")),
             self._route("admin-token revoke", ADMIN, partial(self._keeper_remove, TOKEN), name_field("token")),
         ]
@@ -78,8 +110,11 @@ class ClusterPreviews(Previews):
 
     async def _cert_revoke(self, call: Call) -> Impact:
         facts, which = self._facts(), call.query["which"]
-        owners = [row.member for row in self._machine.certificates.list()
-                  if len(which) >= 16 and row.fingerprint.startswith(which)]
+        owners = [
+            row.member
+            for row in self._machine.certificates.list()
+            if len(which) >= 16 and row.fingerprint.startswith(which)
+        ]
         member = select_members(facts.members, owners[0] if owners else which)[0]
         return cluster.member_removal(facts, member, self._stored(), True)
 
@@ -97,8 +132,9 @@ class ClusterPreviews(Previews):
             await self._epoch.barrier(timed=True)
             with suppress(ValueError):
                 period_s = OPTIONS[DELETE_AFTER_KEY].parse(respelt(DELETE_AFTER_KEY, call.query.get("value") or "0"))
-                return await self._scan(audit.period_change, period_s, self._machine.audit_expiry.period_s,
-                                        self._machine.now_ms)
+                return await self._scan(
+                    audit.period_change, period_s, self._machine.audit_expiry.period_s, self._machine.now_ms
+                )
         if (key := call.query["key"]) in defaults.OPTION_OF.values():
             with suppress(ValueError):
                 return await self._scan(defaults.change, "", defaults.fields_of(key, call.query.get("value", "")))

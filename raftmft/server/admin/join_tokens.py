@@ -23,13 +23,27 @@ class JoiningApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         mode = Field("mode", "text", "the mode of the new member; default: active", choices=JOIN_MODES)
-        ttl = Field("ttl_s", "whole", f"how long the token is valid, in seconds; default: {DEFAULT_TTL_S}", low=1,
-                    high=MAX_TTL_MS // 1000)
-        return [Operation("POST", f"{V1}/join-tokens",
-                          "Create a token with which one host can join, which is shown only in this response",
-                          self._create, {"token": str, "expires": str}, ADMIN, body=(mode, ttl))]
+        ttl = Field(
+            "ttl_s",
+            "whole",
+            f"how long the token is valid, in seconds; default: {DEFAULT_TTL_S}",
+            low=1,
+            high=MAX_TTL_MS // 1000,
+        )
+        return [
+            Operation(
+                "POST",
+                f"{V1}/join-tokens",
+                "Create a token with which one host can join, which is shown only in this response",
+                self._create,
+                {"token": str, "expires": str},
+                ADMIN,
+                body=(mode, ttl),
+            )
+        ]
 
     async def _create(self, call: Call) -> Any:
-        token = await self._inviting.token(call.body.get("mode", "active"), call.body.get("ttl_s", DEFAULT_TTL_S),
-                                           call.actor)
+        token = await self._inviting.token(
+            call.body.get("mode", "active"), call.body.get("ttl_s", DEFAULT_TTL_S), call.actor
+        )
         return {"token": encode_token(token), "expires": iso(token.expires_ms)}

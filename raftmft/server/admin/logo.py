@@ -27,12 +27,24 @@ class LogoApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        image = Field("image", "text", f"a PNG, JPEG, WebP or SVG of at most {MAX_LOGO_BYTES >> 10} KiB, in base64",
-                      required=True, most=MAX_BASE64_CHARS)
+        image = Field(
+            "image",
+            "text",
+            f"a PNG, JPEG, WebP or SVG of at most {MAX_LOGO_BYTES >> 10} KiB, in base64",
+            required=True,
+            most=MAX_BASE64_CHARS,
+        )
         return [
             Operation("GET", f"{V1}/logo", "Describe the logo of the web client", self._get, LOGO),
-            Operation("PUT", f"{V1}/logo", "Set the logo of the web client", self._set, LOGO, body=(image,),
-                      most_bytes=2 * MAX_BASE64_CHARS),
+            Operation(
+                "PUT",
+                f"{V1}/logo",
+                "Set the logo of the web client",
+                self._set,
+                LOGO,
+                body=(image,),
+                most_bytes=2 * MAX_BASE64_CHARS,
+            ),
             Operation("DELETE", f"{V1}/logo", "Remove the logo of the web client", self._remove, LOGO),
         ]
 

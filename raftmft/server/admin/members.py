@@ -20,15 +20,27 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
 SETTABLE = (*MODES, UNDRAIN)
-LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
-           "lacking": [{"name": str, "state": str, "chunks": (int, None), "bytes": (int, None)}]}
+LEAVING = {
+    "mode": str,
+    "state": str,
+    "sessions": int,
+    "waiting_for": [str],
+    "lacking": [{"name": str, "state": str, "chunks": (int, None), "bytes": (int, None)}],
+}
 
 
 class MembersApi:
     """The operations behind `raftmft member`. A path identifies a member by its name or id."""
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck,
-                 departure: Departure) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        handover: Handover,
+        redundancy: RedundancyCheck,
+        departure: Departure,
+    ) -> None:
         self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
         self._me, self._departure = me, departure
 
@@ -37,25 +49,67 @@ class MembersApi:
         name = (Field("name", "text", "the member's name or id"),)
         one = f"{V1}/members/{{name}}"
         return [
-            Operation("PATCH", one, "Change a member's mode, weight or zone", self._set, {}, where=name, role=OPERATOR,
-                      body=(Field("mode", "text", "the new mode; witness and leaving need the role admin",
-                                  choices=SETTABLE),
-                            Field("weight", "whole", "the member's relative share of chunks and sessions, normally 100",
-                                  high=MAX_WEIGHT),
-                            Field("zone", "text", "the member's rack or site; an empty string removes the zone"))),
-            Operation("GET", f"{one}/leaving", "Show which members still have to copy the content of a leaving member",
-                      self._leaving, LEAVING, where=name),
-            Operation("GET", f"{one}/stopping",
-                      "Show whether the cluster needs a member, and what stopping it would interrupt", self._stopping,
-                      {"needed": str, "waiting_for": [str]}, where=name),
-            Operation("POST", f"{one}/end-idle-sessions",
-                      "End the idle connections that a leaving member serves or relays, and count those that remain",
-                      self._end_idle, {"remaining": int}, where=name),
-            Operation("POST", f"{one}/lead", "Transfer the leadership to a member", self._lead, {}, where=name,
-                      role=OPERATOR, deed="member transfer-leader {name}"),
-            Operation("DELETE", one,
-                      "Remove a member and invalidate its certificate immediately, without copying its content first",
-                      self._remove, {}, where=name),
+            Operation(
+                "PATCH",
+                one,
+                "Change a member's mode, weight or zone",
+                self._set,
+                {},
+                where=name,
+                role=OPERATOR,
+                body=(
+                    Field("mode", "text", "the new mode; witness and leaving need the role admin", choices=SETTABLE),
+                    Field(
+                        "weight",
+                        "whole",
+                        "the member's relative share of chunks and sessions, normally 100",
+                        high=MAX_WEIGHT,
+                    ),
+                    Field("zone", "text", "the member's rack or site; an empty string removes the zone"),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{one}/leaving",
+                "Show which members still have to copy the content of a leaving member",
+                self._leaving,
+                LEAVING,
+                where=name,
+            ),
+            Operation(
+                "GET",
+                f"{one}/stopping",
+                "Show whether the cluster needs a member, and what stopping it would interrupt",
+                self._stopping,
+                {"needed": str, "waiting_for": [str]},
+                where=name,
+            ),
+            Operation(
+                "POST",
+                f"{one}/end-idle-sessions",
+                "End the idle connections that a leaving member serves or relays, and count those that remain",
+                self._end_idle,
+                {"remaining": int},
+                where=name,
+            ),
+            Operation(
+                "POST",
+                f"{one}/lead",
+                "Transfer the leadership to a member",
+                self._lead,
+                {},
+                where=name,
+                role=OPERATOR,
+                deed="member transfer-leader {name}",
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Remove a member and invalidate its certificate immediately, without copying its content first",
+                self._remove,
+                {},
+                where=name,
+            ),
         ]
 
     async def _set(self, call: Call) -> Any:
@@ -80,18 +134,24 @@ class MembersApi:
         could each count on the other's member.
         """
         if mode in STORELESS:
-            raise Rejected(Code.PERMISSION, f"the mode {mode} can reduce the copies of all files, so it needs the role "
-                                            f"admin; for maintenance use raftmft member drain {member.name}")
+            raise Rejected(
+                Code.PERMISSION,
+                f"the mode {mode} can reduce the copies of all files, so it needs the role "
+                f"admin; for maintenance use raftmft member drain {member.name}",
+            )
         if mode != UNDRAIN or member.mode != "draining":
             return
         # A witness stores while it is drained, and an admin may have relied on its copies since.
         machine = self._state.machine
-        witnesses = {one for one, in machine.catalog.rows("SELECT id FROM members WHERE home_mode = ?", WITNESS)}
-        after = self._count([replace(row, mode=WITNESS) if row.id in witnesses else row
-                             for row in machine.members.list()])
+        witnesses = {one for (one,) in machine.catalog.rows("SELECT id FROM members WHERE home_mode = ?", WITNESS)}
+        after = self._count(
+            [replace(row, mode=WITNESS) if row.id in witnesses else row for row in machine.members.list()]
+        )
         if member.id in witnesses and after.are_too_few:
-            raise Rejected(Code.PERMISSION, f"undraining makes {member.name} a witness again, and then {after.text}; "
-                                            "this needs the role admin")
+            raise Rejected(
+                Code.PERMISSION,
+                f"undraining makes {member.name} a witness again, and then {after.text}; this needs the role admin",
+            )
 
     async def _keep_configured(self, copies_before: int, actor: str) -> None:
         """Turns the default of `replicas` into a set value once a new witness has taken the cluster below it.
@@ -116,8 +176,13 @@ class MembersApi:
         waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
         if member.stores:
             waiting_for = [f"{member.name} still stores content; set its mode to leaving"]
-        return {"mode": member.mode, "state": self._handover.states().get(member.id, DEAD), "sessions": sessions,
-                "waiting_for": waiting_for, "lacking": [asdict(one) for one in lacking]}
+        return {
+            "mode": member.mode,
+            "state": self._handover.states().get(member.id, DEAD),
+            "sessions": sessions,
+            "waiting_for": waiting_for,
+            "lacking": [asdict(one) for one in lacking],
+        }
 
     async def _stopping(self, call: Call) -> Any:
         return await self._redundancy.obstacles(await self.named(call))

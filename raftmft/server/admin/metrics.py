@@ -58,8 +58,7 @@ GAUGES = {
     "routing_host_ratio": "Part of this node's cores that all programs together use",
     "routing_quota_ratio": "Used part of this node's CPU quota, or the part of the time for which it is throttled",
     "routing_lag_seconds": "Average lag of the event loop of this node or of its workers, whichever is greater",
-    "missing_chunks":
-        "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
+    "missing_chunks": "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
     "repair_queue_length": "Chunks that this node still has to fetch for repair or rebalancing",
     "repair_queue_age_seconds": "How long the oldest chunk in the repair queue has waited, or 0 if the queue is empty",
     "copy_lag_bytes": "Content that this node has yet to fetch because uploads were faster than its line",
@@ -77,8 +76,7 @@ GAUGES = {
     "reclaimable_bytes": "Space on this node's disk that deleted chunks still occupy and that can be reclaimed",
     "files": "Published files in the whole cluster",
     "file_bytes": "Total size of the published files in the whole cluster, counting each file once",
-    "partial_bytes":
-        "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
+    "partial_bytes": "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
     "configuration_unchecked": "Kinds of item (rules, expectations, pull jobs) whose metrics await a background check",
     "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
     "copies_configured": "Copies that the cluster is configured to keep of each file",
@@ -92,44 +90,32 @@ GAUGES = {
     "waiting_reads": "Metadata reads on this node that are waiting for the leader's confirmation",
     "relayed_connections": "Client connections that this node relays to other members, without FTP data connections",
     "waiting_logins": "Client connections to this node that have not logged in yet",
-    "certificate_end_timestamp_seconds":
-        "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
+    "certificate_end_timestamp_seconds": "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
     "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
-    "authority_overlap_end_timestamp_seconds":
-        "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress",
-    "admin_certificate_end_timestamp_seconds":
-        "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
-    "admin_certificate_warning_timestamp_seconds":
-        "Time from which the renewal of the admin port's certificate is overdue, in Unix time, or 0 if there is none",
-    "https_certificate_end_timestamp_seconds":
-        "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off",
-    "https_certificate_warning_timestamp_seconds":
-        "Time from which the renewal of the HTTPS and FTPS certificate is overdue, in Unix time, or 0 if there is none",
+    "authority_overlap_end_timestamp_seconds": "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress",
+    "admin_certificate_end_timestamp_seconds": "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
+    "admin_certificate_warning_timestamp_seconds": "Time from which the renewal of the admin port's certificate is overdue, in Unix time, or 0 if there is none",
+    "https_certificate_end_timestamp_seconds": "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off",
+    "https_certificate_warning_timestamp_seconds": "Time from which the renewal of the HTTPS and FTPS certificate is overdue, in Unix time, or 0 if there is none",
     "https_waiting_connections": "HTTPS connections to this node whose first request has not arrived yet",
     "ftp_sessions": "FTP sessions that this node serves, with or without TLS",
     "ftp_waiting_connections": "FTP connections to this node that have not logged in yet",
-    "host_key_end_timestamp_seconds":
-        "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
+    "host_key_end_timestamp_seconds": "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
     "paused": "1 while a restored cluster is paused and waits for raftmft resume, otherwise 0",
 }
 COUNTERS = {
     "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
-    "raft_leader_changes":
-        "Leader changes that this node has observed since it started; each pauses writes for about a second",
+    "raft_leader_changes": "Leader changes that this node has observed since it started; each pauses writes for about a second",
     "connections": "SFTP connections that this node has accepted since it started",
     "https_connections": "Connections that this node's HTTPS port has accepted since it started",
-    "https_relayed_connections":
-        "Attempts of this node to relay an HTTPS connection to another member since it started",
-    "https_refused_connections":
-        "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
+    "https_relayed_connections": "Attempts of this node to relay an HTTPS connection to another member since it started",
+    "https_refused_connections": "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
     "ftp_connections": "Control connections that this node's FTP ports have accepted since it started",
     "ftp_relayed_connections": "Attempts of this node to relay an FTPS session to another member since it started",
-    "ftp_refused_connections":
-        "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
+    "ftp_refused_connections": "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
     "ftp_passive_exhausted": "PASV and EPSV commands for which this node has had no free port since it started",
     "ftp_data_timeouts": "FTP transfers since this node started whose client never reached the passive port",
-    "ftp_refused_data_connections":
-        "FTP data connections that this node has refused since it started, for their address or their PROXY header",
+    "ftp_refused_data_connections": "FTP data connections that this node has refused since it started, for their address or their PROXY header",
     "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
     "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
     "received_bytes": "Bytes that this node has received from clients since it started",
@@ -150,13 +136,18 @@ class Metrics:
     `gauges` and `counters` of the features.
     """
 
-    def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
-                 features: Sequence[Feature] = ()) -> None:
+    def __init__(
+        self, values: Callable[[], Mapping[str, float]], cluster: str, member: str, features: Sequence[Feature] = ()
+    ) -> None:
         self._values, self._features = values, features
         self._gauges = GAUGES | {name: text for feature in features for name, text in feature.gauges.items()}
         self._counters = COUNTERS | {name: text for feature in features for name, text in feature.counters.items()}
-        self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
-                       "member": member}
+        self._build = {
+            "version": __version__,
+            "python": platform.python_version(),
+            "cluster_name": cluster,
+            "member": member,
+        }
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self)
         ProcessCollector(registry=self._registry)
@@ -164,8 +155,11 @@ class Metrics:
     def collect(self) -> Iterable[Metric]:
         """Yields all metrics of this node, except the labeled ones of the features."""
         values = self._values()
-        yield InfoMetricFamily("raftmft_build", "Always 1; the labels give the raftmft and Python versions, the "
-                                                "cluster's name and this member's name", value=self._build)
+        yield InfoMetricFamily(
+            "raftmft_build",
+            "Always 1; the labels give the raftmft and Python versions, the cluster's name and this member's name",
+            value=self._build,
+        )
         yield from meters.REGISTRY.collect()
         for name, text in self._gauges.items():
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
@@ -188,10 +182,13 @@ async def _labeled_families(labeled: Labeled, items: Iterable[tuple[str, Mapping
     """Formats the samples of thousands of items in slices, which the library cannot do."""
     label, gauges, counters = labeled
     exposed = {name: f"raftmft_{name}{'_total' * (name in counters)}" for name in (*gauges, *counters)}
-    families = {name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
-                for kind, texts in (("gauge", gauges), ("counter", counters)) for name, text in texts.items()}
+    families = {
+        name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
+        for kind, texts in (("gauge", gauges), ("counter", counters))
+        for name, text in texts.items()
+    }
     async for item, values in Walk().over(items, 4):
-        quoted = item.replace("\\", r"\\").replace('"', r'\"').replace("\n", r"\n")
+        quoted = item.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
         for name, family in families.items():
             family += f'{exposed[name]}{{{label}="{quoted}"}} {float(values[name])}\n'.encode()
     return families.values()

@@ -16,8 +16,11 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.impact import resume
 
-_DROP = Field("drop_events", "flag", "drop the events that were waiting in the backup, and skip the scheduled runs "
-                                     "that were due before the restore")
+_DROP = Field(
+    "drop_events",
+    "flag",
+    "drop the events that were waiting in the backup, and skip the scheduled runs that were due before the restore",
+)
 
 
 class ResumeApi:
@@ -29,10 +32,24 @@ class ResumeApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/impact/resume", "Preview the effects of `raftmft resume`, without changing "
-                      "anything", self._preview, SHAPE, ADMIN, query=(_DROP,)),
-            Operation("POST", f"{V1}/resume", "End the pause of a restored cluster", self._resume,
-                      {"done": bool, "dropped_events": int}, body=(_DROP,))]
+            Operation(
+                "GET",
+                f"{V1}/impact/resume",
+                "Preview the effects of `raftmft resume`, without changing anything",
+                self._preview,
+                SHAPE,
+                ADMIN,
+                query=(_DROP,),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/resume",
+                "End the pause of a restored cluster",
+                self._resume,
+                {"done": bool, "dropped_events": int},
+                body=(_DROP,),
+            ),
+        ]
 
     async def _preview(self, call: Call) -> Any:
         await self._epoch.barrier(timed=True)
@@ -48,7 +65,8 @@ class ResumeApi:
             raise Rejected(Code.CONFLICT, NOT_PAUSED)
         # The count only decides whether keepers must agree. Without it, assume the worst: a hold may be added next.
         deletes_former = not self._machine.pause.protects_files() or resume.may_delete_former_content(
-            await self._count(only_former=True))
+            await self._count(only_former=True)
+        )
         command, dropped = ClusterResume(call.body.get("drop_events", False), deletes_former, call.actor), 0
         while True:
             value = await self._epoch.value(command)

@@ -15,9 +15,21 @@ from raftmft.node.runtime.errors import Rejected
 
 ROUND = {"began": str, "ended": (str, None), "copies": int, "bytes": int, "bad": int, "repaired": int}
 LOG = {"bytes": int, "bad": int, "repaired": int}
-SCRUBS = {"days": int, "members": [{
-    "name": str, "state": str, "done_bytes": int, "all_bytes": int, "missing": int, "now": (ROUND, None),
-    "last": (ROUND, None), "log": (LOG, None)}]}
+SCRUBS = {
+    "days": int,
+    "members": [
+        {
+            "name": str,
+            "state": str,
+            "done_bytes": int,
+            "all_bytes": int,
+            "missing": int,
+            "now": (ROUND, None),
+            "last": (ROUND, None),
+            "log": (LOG, None),
+        }
+    ],
+}
 SILENT = "silent"
 _COUNTS = ("copies", "bytes", "bad", "repaired")
 
@@ -32,9 +44,17 @@ class ScrubApi:
         """Returns the operations."""
         return [
             Operation("GET", f"{V1}/scrub", "Show the progress and results of each member's scrub", self._show, SCRUBS),
-            Operation("POST", f"{V1}/scrub", "Start a scrub at full speed", self._begin, SCRUBS, role=OPERATOR,
-                      body=(Field("member", "text", "a member's name or id; default: all that store content"),),
-                      deed="scrub now")]
+            Operation(
+                "POST",
+                f"{V1}/scrub",
+                "Start a scrub at full speed",
+                self._begin,
+                SCRUBS,
+                role=OPERATOR,
+                body=(Field("member", "text", "a member's name or id; default: all that store content"),),
+                deed="scrub now",
+            ),
+        ]
 
     async def _show(self, _: Call) -> Any:
         rows = self._storing()
@@ -58,10 +78,15 @@ class ScrubApi:
 def _progress(answer: Any) -> dict[str, Any]:
     """Converts a member's reply. A missing or malformed reply gives the state SILENT."""
     try:
-        return {"state": str(answer["state"]), "done_bytes": int(answer["done_bytes"]),
-                "all_bytes": int(answer["all_bytes"]), "missing": int(answer["missing"]),
-                "now": _round(answer["now"]), "last": _round(answer["last"]),
-                "log": {name: int(answer["log"][name]) for name in LOG} if answer.get("log") else None}
+        return {
+            "state": str(answer["state"]),
+            "done_bytes": int(answer["done_bytes"]),
+            "all_bytes": int(answer["all_bytes"]),
+            "missing": int(answer["missing"]),
+            "now": _round(answer["now"]),
+            "last": _round(answer["last"]),
+            "log": {name: int(answer["log"][name]) for name in LOG} if answer.get("log") else None,
+        }
     except (KeyError, TypeError, ValueError, OverflowError):
         return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None, "log": None}
 
@@ -69,6 +94,8 @@ def _progress(answer: Any) -> dict[str, Any]:
 def _round(reply: Any) -> dict[str, Any] | None:
     if not reply["began_ms"]:
         return None
-    return {"began": iso(max(0, int(reply["began_ms"]))),
-            "ended": iso(max(0, int(reply["ended_ms"]))) if reply["ended_ms"] else None,
-            **{name: int(reply[name]) for name in _COUNTS}}
+    return {
+        "began": iso(max(0, int(reply["began_ms"]))),
+        "ended": iso(max(0, int(reply["ended_ms"]))) if reply["ended_ms"] else None,
+        **{name: int(reply[name]) for name in _COUNTS},
+    }

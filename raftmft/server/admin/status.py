@@ -27,7 +27,8 @@ def status_of(node: Components) -> dict[str, Any]:
         "attention": [entry.document() for entry in problems],
         "outdated_workers": node.worker_settings.outdated(),
         "paused": describe_pause(machine),
-        "partial_bytes": machine.catalog.total_partial_bytes()}
+        "partial_bytes": machine.catalog.total_partial_bytes(),
+    }
     for feature in features:
         feature.extend_status(status, now)
     if differing := node.divergence.differing():
@@ -38,8 +39,10 @@ def status_of(node: Components) -> dict[str, Any]:
 def _add_differences(status: dict[str, Any], names: list[str]) -> None:
     """Reports members with another state. `availability` is unchanged, because waiting may not resolve this."""
     for name in names:
-        status["reasons"].append(f"the state of member {name} differs from this member's (unless a majority repairs "
-                                 "this, see docs/recovery/recover-cluster.md)")
+        status["reasons"].append(
+            f"the state of member {name} differs from this member's (unless a majority repairs "
+            "this, see docs/recovery/recover-cluster.md)"
+        )
         status["member_problems"].append(status["reasons"][-1])
         status["can_lose_note"] = "the members do not agree on the state"
         status["can_lose"]["members"] = 0

@@ -19,9 +19,24 @@ OPERATION = "tasks.list"
 ASK_LIMIT_S = 3.0
 MAX_TASKS = 500
 NEEDS_UPGRADE = "this member's version does not report its tasks; upgrade it to 0.4.0 or later"
-TASKS = {"members": [{"name": str, "problem": str, "tasks": [{
-    "name": str, "state": str, "last_run": (str, None), "last_error": str, "last_error_time": (str, None),
-    "failures": int}]}]}
+TASKS = {
+    "members": [
+        {
+            "name": str,
+            "problem": str,
+            "tasks": [
+                {
+                    "name": str,
+                    "state": str,
+                    "last_run": (str, None),
+                    "last_error": str,
+                    "last_error_time": (str, None),
+                    "failures": int,
+                }
+            ],
+        }
+    ]
+}
 
 
 class TasksApi:
@@ -33,8 +48,16 @@ class TasksApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("GET", f"{V1}/tasks", "List each member's background tasks, with their last run and error",
-                          self._list, TASKS, query=(Field("member", "text", "a member's name or id; default: all"),))]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/tasks",
+                "List each member's background tasks, with their last run and error",
+                self._list,
+                TASKS,
+                query=(Field("member", "text", "a member's name or id; default: all"),),
+            )
+        ]
 
     async def _list(self, call: Call) -> Any:
         ids = {row.name: row.id for row in select_members(self._machine.members.list(), call.query.get("member"))}
@@ -50,11 +73,20 @@ def _report(answer: Any) -> dict[str, Any]:
     if isinstance(answer, str):
         return {"problem": clipped(answer), "tasks": []}
     try:
-        return {"problem": "", "tasks": [
-            {"name": clipped(str(task["name"])), "state": clipped(str(task["state"])),
-             "last_run": _time(task["last_run_ms"]), "last_error": clipped(str(task["last_error"])),
-             "last_error_time": _time(task["last_error_ms"]), "failures": int(task["failures"])}
-            for task in answer[:MAX_TASKS]]}
+        return {
+            "problem": "",
+            "tasks": [
+                {
+                    "name": clipped(str(task["name"])),
+                    "state": clipped(str(task["state"])),
+                    "last_run": _time(task["last_run_ms"]),
+                    "last_error": clipped(str(task["last_error"])),
+                    "last_error_time": _time(task["last_error_ms"]),
+                    "failures": int(task["failures"]),
+                }
+                for task in answer[:MAX_TASKS]
+            ],
+        }
     except (KeyError, TypeError, ValueError, OverflowError):
         return {"problem": "its reply is malformed", "tasks": []}
 

@@ -22,8 +22,17 @@ OPERATION, ASK_LIMIT_S = "usage", 2.0
 MAX_WORKERS, MAX_COUNTER = 1024, 1e15
 """The limits for another member's reply."""
 _DEVICES = ("host_busy_s", "log_disk_busy_s", "content_disk_busy_s")
-USAGE = {"members": [{"name": str, "clock_s": float, "node_cpu_s": float, **dict.fromkeys(_DEVICES, (float, None)),
-                      "workers": [{"pid": int, "cpu_s": float}]}]}
+USAGE = {
+    "members": [
+        {
+            "name": str,
+            "clock_s": float,
+            "node_cpu_s": float,
+            **dict.fromkeys(_DEVICES, (float, None)),
+            "workers": [{"pid": int, "cpu_s": float}],
+        }
+    ]
+}
 
 
 class UsageApi:
@@ -35,8 +44,15 @@ class UsageApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("GET", f"{V1}/usage", "Show counters of the CPU and disk time of each member that responds",
-                          self._show, USAGE)]
+        return [
+            Operation(
+                "GET",
+                f"{V1}/usage",
+                "Show counters of the CPU and disk time of each member that responds",
+                self._show,
+                USAGE,
+            )
+        ]
 
     async def _show(self, _: Call) -> Any:
         async def ask(member: MemberRow) -> None:
@@ -59,18 +75,27 @@ class UsageApi:
     def _counters(self) -> dict[str, Any]:
         data_dir = self._node.data_dir
         workers = {worker.process.pid: process_cpu_s(worker.process.pid) for worker in self._node.workers.live.values()}
-        return {"clock_s": time.monotonic(), "node_cpu_s": time.process_time(), "host_busy_s": host_busy_s(),
-                "log_disk_busy_s": disk_busy_s(data_dir.journal.parent),
-                "content_disk_busy_s": disk_busy_s(data_dir.chunks),
-                "workers": [{"pid": pid, "cpu_s": cpu_s} for pid, cpu_s in workers.items() if cpu_s is not None]}
+        return {
+            "clock_s": time.monotonic(),
+            "node_cpu_s": time.process_time(),
+            "host_busy_s": host_busy_s(),
+            "log_disk_busy_s": disk_busy_s(data_dir.journal.parent),
+            "content_disk_busy_s": disk_busy_s(data_dir.chunks),
+            "workers": [{"pid": pid, "cpu_s": cpu_s} for pid, cpu_s in workers.items() if cpu_s is not None],
+        }
 
 
 def checked(reply: Any) -> dict[str, Any]:
     """Returns the known fields of a member's reply. Raises KeyError, TypeError or ValueError if it is malformed."""
-    return {"clock_s": _counter(reply["clock_s"]), "node_cpu_s": _counter(reply["node_cpu_s"]),
-            **{name: None if reply[name] is None else _counter(reply[name]) for name in _DEVICES},
-            "workers": [{"pid": int(_counter(worker["pid"])), "cpu_s": _counter(worker["cpu_s"])}
-                        for worker in reply["workers"][:MAX_WORKERS]]}
+    return {
+        "clock_s": _counter(reply["clock_s"]),
+        "node_cpu_s": _counter(reply["node_cpu_s"]),
+        **{name: None if reply[name] is None else _counter(reply[name]) for name in _DEVICES},
+        "workers": [
+            {"pid": int(_counter(worker["pid"])), "cpu_s": _counter(worker["cpu_s"])}
+            for worker in reply["workers"][:MAX_WORKERS]
+        ],
+    }
 
 
 def _counter(value: Any) -> float:

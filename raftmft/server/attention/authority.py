@@ -19,13 +19,18 @@ def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> 
     """Returns one entry, or none if there is nothing to do."""
     rows, sentences = authority.rows(), []
     if now_ms >= due_ms(authority):
-        advice = ("Upgrade all members, so that it can be replaced." if machine.settings.level < RELEASE_0_4
-                  else "It has not been replaced yet; check the clocks and the leader's log.")
+        advice = (
+            "Upgrade all members, so that it can be replaced."
+            if machine.settings.level < RELEASE_0_4
+            else "It has not been replaced yet; check the clocks and the leader's log."
+        )
         end_ms = authority.end_ms()
         sentences.append(f"The cluster's CA {'expires' if now_ms < end_ms else 'expired'} on {_day(end_ms)}. {advice}")
     if utc(now_ms) < begins_at(rows[0].certificate.encode()):
-        sentences.append("The cluster's CA is not valid yet, so clients refuse it. If this host's clock is right, run "
-                         "raftmft ca rotate --overlap 0s.")
+        sentences.append(
+            "The cluster's CA is not valid yet, so clients refuse it. If this host's clock is right, run "
+            "raftmft ca rotate --overlap 0s."
+        )
     if switch_ms := authority.switch_ms():
         if switch_ms - now_ms <= MAX_OVERLAP_MS + DAY_MS:  # A later switch is the result of a wrong clock.
             sentences.append(f"The overlap of the cluster's previous CA ends on {_day(switch_ms)}. {_CLIENTS} by then.")

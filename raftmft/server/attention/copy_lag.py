@@ -11,5 +11,13 @@ def copy_lag_attention(facts: Facts) -> list[Entry]:
     names = sorted(member.name for member in facts.members if (lag := facts.copy_lag_of(member)) and lag.is_growing)
     if not names:
         return []
-    return [Entry("growing-copy-lag", len(names), f"The lag of the copies on {named('member', names)} keeps growing. "
-                  "Provide a faster line, limit the upload rate, or check repair.rate.", "raftmft status", only(names))]
+    return [
+        Entry(
+            "growing-copy-lag",
+            len(names),
+            f"The lag of the copies on {named('member', names)} keeps growing. "
+            "Provide a faster line, limit the upload rate, or check repair.rate.",
+            "raftmft status",
+            only(names),
+        )
+    ]

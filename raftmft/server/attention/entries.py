@@ -14,23 +14,38 @@ from raftmft.server.doctor.clock import clock_problem
 from raftmft.text.display import counted
 
 
-def attention(machine: Machine, outages: Outages, features: Collection[Feature], now_ms: int,
-              blocked_symlinks: int = 0) -> list[Entry]:
+def attention(
+    machine: Machine, outages: Outages, features: Collection[Feature], now_ms: int, blocked_symlinks: int = 0
+) -> list[Entry]:
     """Returns at most one entry of each kind. Those that make clients fail come first."""
-    entries = [*_banned_proxies(machine, outages, now_ms), *_failing_tasks(machine, outages),
-               *(entry for feature in features for entry in feature.attention(now_ms)),
-               *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages), *_clock(machine, now_ms),
-               *_replaced_states(machine, outages), *_unchecked(features)]
+    entries = [
+        *_banned_proxies(machine, outages, now_ms),
+        *_failing_tasks(machine, outages),
+        *(entry for feature in features for entry in feature.attention(now_ms)),
+        *_blocked_symlinks(blocked_symlinks),
+        *_wrong_counts(machine, outages),
+        *_clock(machine, now_ms),
+        *_replaced_states(machine, outages),
+        *_unchecked(features),
+    ]
     return sorted(entries, key=lambda entry: entry.rank)
 
 
 def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator[Entry]:
-    hosts = [host for host in sorted(outages.of(PROXY))
-             if (ban := machine.bans.match(parse_host(host), now_ms)) is not None and ban.actor == ACTOR]
+    hosts = [
+        host
+        for host in sorted(outages.of(PROXY))
+        if (ban := machine.bans.match(parse_host(host), now_ms)) is not None and ban.actor == ACTOR
+    ]
     if hosts:
-        yield Entry("banned-proxies", len(hosts), f"The banned {named('host', hosts)} sent X-Forwarded-For. If that "
-                    "is your own reverse proxy, all its clients are blocked: add it to https.trusted_proxies.",
-                    "raftmft ban list", rank=CLIENTS_FAIL)
+        yield Entry(
+            "banned-proxies",
+            len(hosts),
+            f"The banned {named('host', hosts)} sent X-Forwarded-For. If that "
+            "is your own reverse proxy, all its clients are blocked: add it to https.trusted_proxies.",
+            "raftmft ban list",
+            rank=CLIENTS_FAIL,
+        )
 
 
 def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
@@ -38,38 +53,63 @@ def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
         names = machine.members.names()
         members = sorted({names.get(member, member) for by_member in failing.values() for member in by_member})
         outage = next(iter(next(iter(failing.values())).values()))
-        yield Entry("failing-tasks", len(failing), f"The background {named('task', failing)} failed on "
-                    f"{named('member', members)}, and will be retried: {clipped_error(outage.error)}",
-                    "raftmft task list", only(failing), FILES_MISSING)
+        yield Entry(
+            "failing-tasks",
+            len(failing),
+            f"The background {named('task', failing)} failed on "
+            f"{named('member', members)}, and will be retried: {clipped_error(outage.error)}",
+            "raftmft task list",
+            only(failing),
+            FILES_MISSING,
+        )
 
 
 def _unchecked(features: Collection[Feature]) -> Iterator[Entry]:
     if unchecked := [one.checks for one in features if one.checks is not None and one.checks.is_unchecked()]:
         kinds = [checks.noun for checks in unchecked]
         listed = " and ".join(filter(None, [", ".join(kinds[:-1]), kinds[-1]]))
-        yield Entry("unchecked", len(kinds), f"This node has not finished checking the {listed}, so their problems may "
-                    "be missing here. Their lists are current.", f"raftmft {unchecked[0].command} list")
+        yield Entry(
+            "unchecked",
+            len(kinds),
+            f"This node has not finished checking the {listed}, so their problems may "
+            "be missing here. Their lists are current.",
+            f"raftmft {unchecked[0].command} list",
+        )
 
 
 def _blocked_symlinks(count: int) -> Iterator[Entry]:
     if count:
-        yield Entry("blocked-symlinks", count, f"{counted(count, 'symbolic link is', 'symbolic links are')} blocked "
-                    "for leading out of a granted directory or beyond the creator's rights.",
-                    "raftmft file list --blocked-symlinks")
+        yield Entry(
+            "blocked-symlinks",
+            count,
+            f"{counted(count, 'symbolic link is', 'symbolic links are')} blocked "
+            "for leading out of a granted directory or beyond the creator's rights.",
+            "raftmft file list --blocked-symlinks",
+        )
 
 
 def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
     reported = outages.of(COUNTS).get("", {})
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
-        yield Entry("gc-disagreements", len(names), f"Wrong reference counts were found on {named('member', names)}. "
-                    "They are no longer used to delete content.", "raftmft gc status")
+        yield Entry(
+            "gc-disagreements",
+            len(names),
+            f"Wrong reference counts were found on {named('member', names)}. "
+            "They are no longer used to delete content.",
+            "raftmft gc status",
+        )
 
 
 def _replaced_states(machine: Machine, outages: Outages) -> Iterator[Entry]:
     reported = outages.of(REPLACED_STATE).get("", {})
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
-        yield Entry("replaced-states", len(names), f"The state of {named('member', names)} differed from the "
-                    "majority's and was replaced. Check the memory and the disk there.", "raftmft check sync")
+        yield Entry(
+            "replaced-states",
+            len(names),
+            f"The state of {named('member', names)} differed from the "
+            "majority's and was replaced. Check the memory and the disk there.",
+            "raftmft check sync",
+        )
 
 
 def _clock(machine: Machine, now_ms: int) -> Iterator[Entry]:

@@ -20,8 +20,22 @@ MIN_PAUSE_S, MAX_PAUSE_S, PAUSE_FACTOR = 1.0, 3600.0, 50
 SCAN_PAUSE_S = 1.0
 RECOUNT_EVERY_S = 600.0
 """The interval while links are blocked, because an upload or a rule can also replace one."""
-_CHANGES = (c.Symlink, c.Link, c.Rename, c.ScreenedRename, c.Remove, c.Mkdir, c.RestorePut, c.RestoreRemove, c.Arrange,
-            c.PlanStep, c.UserRemove, c.UserRename, c.FeatureRaise, c.ImportEntry)
+_CHANGES = (
+    c.Symlink,
+    c.Link,
+    c.Rename,
+    c.ScreenedRename,
+    c.Remove,
+    c.Mkdir,
+    c.RestorePut,
+    c.RestoreRemove,
+    c.Arrange,
+    c.PlanStep,
+    c.UserRemove,
+    c.UserRename,
+    c.FeatureRaise,
+    c.ImportEntry,
+)
 
 
 class SymlinkMonitor:

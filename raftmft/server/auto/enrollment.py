@@ -76,8 +76,9 @@ def prepare_directory(data_dir: DataDir) -> None:
     data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not settings.exists() and not data_dir.seed.exists():
         if any(path.name != LOST_FOUND and not path.name.startswith(".") for path in data_dir.path.iterdir()):
-            raise ConfigError(f"{data_dir.path} is neither empty nor a member's data directory; give an empty or new "
-                              "directory")
+            raise ConfigError(
+                f"{data_dir.path} is neither empty nor a member's data directory; give an empty or new directory"
+            )
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
 
@@ -112,16 +113,19 @@ def _stay_in_maintenance(auto: Auto, data_dir: DataDir, wait: Waiting) -> NoRetu
         time.sleep(POLL_S)
 
 
-def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str],
-                  objection: str = "") -> str:
+def why_not_found(
+    me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str], objection: str = ""
+) -> str:
     """Returns why this pod must not create a cluster, or "" if it should.
 
     In `answers`, a string describes an address that did not answer. `objection` is the cluster record's reason.
     """
     replies = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
     if used := sorted({answer.name for answer in replies if not answer.is_blank}):
-        return (f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering; if most "
-                f"volumes are lost, see {MANUAL}")
+        return (
+            f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering; if most "
+            f"volumes are lost, see {MANUAL}"
+        )
     if silent := [answer for answer in answers if isinstance(answer, str)]:
         return "; ".join(silent)
     if missing := sorted(set(founders) - {answer.name for answer in replies}):
@@ -135,8 +139,9 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None], wai
     with open_port(settings.listen, settings.peer_port) as listening:
         while token := trio.run(_wait, auto, me, listening, wait):
             try:
-                admitted = join_cluster(decode_token(token), settings, data_dir, clear, replace=True,
-                                        listening=listening)
+                admitted = join_cluster(
+                    decode_token(token), settings, data_dir, clear, replace=True, listening=listening
+                )
                 log.info("admitted to the cluster %s", admitted.cluster)
                 return
             except RaftmftError as error:
@@ -172,9 +177,11 @@ class _RecordReader:
             return self._error, "RecordUnavailable"
         if self._record is None or not self.cluster_id:
             return "", ""
-        return (f"the cluster {self.cluster_id} existed here, but all volumes are empty; restore a backup (see "
-                f"{MANUAL}), or to create an empty cluster with new SSH host keys, run "
-                f"{self._record.delete_command}"), "VolumesLost"
+        return (
+            f"the cluster {self.cluster_id} existed here, but all volumes are empty; restore a backup (see "
+            f"{MANUAL}), or to create an empty cluster with new SSH host keys, run "
+            f"{self._record.delete_command}"
+        ), "VolumesLost"
 
 
 async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket, wait: Waiting) -> str:
@@ -202,8 +209,9 @@ async def ask_all(auto: Auto, cluster_id: str = "") -> tuple[str, list[Discovery
     Returns the token or "", and the answers so far, as for `why_not_found`.
     """
     try:
-        found = await trio.socket.getaddrinfo(auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen
-                                              else socket.AF_INET, socket.SOCK_STREAM)
+        found = await trio.socket.getaddrinfo(
+            auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen else socket.AF_INET, socket.SOCK_STREAM
+        )
     except OSError as error:
         may_need_ipv6 = ":" not in auto.settings.listen and 6 in families.own_versions()
         advice = "; if it has only IPv6 addresses, set listen and admin_listen to ::" if may_need_ipv6 else ""

@@ -62,14 +62,24 @@ def read(environment: Mapping[str, str], data_dir: Path | None = None) -> Auto:
     settings = _settings(environment, host_of(peers), data_dir)
     stem, number = numbered(settings.name)
     if number is None or user_name_problem(settings.name):
-        raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}; set the "
-                          f"host name or {SET}NAME")
+        raise ConfigError(
+            f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}; set the "
+            f"host name or {SET}NAME"
+        )
     founders = tuple(f"{stem}-{each}" for each in range(int(count)))
     is_maintenance = FLAGS.get(environment.get("RAFTMFT_MAINTENANCE", "").strip().lower() or "false")
     if is_maintenance is None:
         raise ConfigError("RAFTMFT_MAINTENANCE must be true or false")
-    return Auto(settings, Discovery(_secret(environment)), peers, founders, cluster,
-                record_at(environment.get(RECORD, "").strip()), is_maintenance, environment.get("RAFTMFT_POD_UID", ""))
+    return Auto(
+        settings,
+        Discovery(_secret(environment)),
+        peers,
+        founders,
+        cluster,
+        record_at(environment.get(RECORD, "").strip()),
+        is_maintenance,
+        environment.get("RAFTMFT_POD_UID", ""),
+    )
 
 
 def numbered(name: str) -> tuple[str, int | None]:
@@ -86,8 +96,10 @@ def _secret(environment: Mapping[str, str]) -> str:
         except (OSError, ValueError) as error:
             raise ConfigError(f"{SECRET}_FILE {file}: {getattr(error, 'strerror', error)}") from None
     if len(secret.strip()) < LEAST_SECRET_CHARS:
-        raise ConfigError(f"--auto needs {SECRET}_FILE or {SECRET} with at least {LEAST_SECRET_CHARS} random "
-                          "characters; generate them with openssl rand -hex 32")
+        raise ConfigError(
+            f"--auto needs {SECRET}_FILE or {SECRET} with at least {LEAST_SECRET_CHARS} random "
+            "characters; generate them with openssl rand -hex 32"
+        )
     return secret.strip()
 
 
@@ -121,8 +133,7 @@ def _is_ipv4_member(data_dir: Path) -> bool:
 
 
 def _value(variable: str, text: str, default: object) -> object:
-    """Converts a variable to the type of the setting's default. Text that does not fit is left for `parse` to reject.
-    """
+    """Converts a variable to the type of the setting's default. Text that does not fit is left for `parse` to reject."""
     if isinstance(default, bool):
         return FLAGS.get(text.lower(), text)
     if isinstance(default, int):

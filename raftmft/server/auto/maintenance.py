@@ -25,8 +25,9 @@ def require_stopped_cluster(auto: Auto) -> None:
     """Raises ConfigError if a member of the old cluster answers, because it would keep serving clients."""
     _, answers = trio.run(ask_all, auto)
     if running := [answer.name for answer in answers if isinstance(answer, DiscoveryReply) and not answer.is_blank]:
-        raise ConfigError(f"the old cluster is still running on {', '.join(running)}; stop all nodes first; see "
-                          f"{MANUAL}")
+        raise ConfigError(
+            f"the old cluster is still running on {', '.join(running)}; stop all nodes first; see {MANUAL}"
+        )
 
 
 def require_record(auto: Auto) -> str:
@@ -42,8 +43,9 @@ def supersede(auto: Auto, path: Path, replaced_id: str) -> None:
         with as_owner(path):
             record_new_cluster(auto.record, DataDir(path), replaced_id)
     except RecordUnavailable as error:
-        raise RecordUnavailable(f"the new cluster is complete, but {error}; then start only this node, and the others "
-                                "once it is ready") from None
+        raise RecordUnavailable(
+            f"the new cluster is complete, but {error}; then start only this node, and the others once it is ready"
+        ) from None
 
 
 def join_token(auto: Auto) -> JoinToken:
@@ -52,7 +54,9 @@ def join_token(auto: Auto) -> JoinToken:
     deadline = time.monotonic() + TOKEN_LIMIT_S
     while not (token := trio.run(ask_all, auto, cluster_id)[0]):
         if time.monotonic() >= deadline:
-            raise NodeUnreachable(f"no member of the current cluster that has a quorum answers at {auto.peers}; start "
-                                  "the recovered or restored node first")
+            raise NodeUnreachable(
+                f"no member of the current cluster that has a quorum answers at {auto.peers}; start "
+                "the recovered or restored node first"
+            )
         time.sleep(PAUSE_S)
     return decode_token(token)

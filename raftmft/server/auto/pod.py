@@ -40,11 +40,18 @@ def adapt_settings(settings: Settings, environment: Mapping[str, str], pause_s: 
         try:
             return replace(settings, zone=_read_zone(KubernetesApi(), machine, label, pause_s), enforce_zone=True)
         except RaftmftError as error:
-            log.warning("cannot read the zone from the label %s of the Kubernetes node %s (%s); the member keeps its "
-                        "zone until the next start", label, machine, error)
+            log.warning(
+                "cannot read the zone from the label %s of the Kubernetes node %s (%s); the member keeps its "
+                "zone until the next start",
+                label,
+                machine,
+                error,
+            )
     elif settings.enforce_zone and not settings.zone:
-        log.warning("enforce_zone is on, but zone is empty, so the member keeps its zone; in the chart, "
-                    "zones.source=pod needs Kubernetes 1.35 and a machine with a zone label")
+        log.warning(
+            "enforce_zone is on, but zone is empty, so the member keeps its zone; in the chart, "
+            "zones.source=pod needs Kubernetes 1.35 and a machine with a zone label"
+        )
     return settings
 
 
@@ -78,9 +85,11 @@ def prepare_volume(path: Path) -> None:
     except OSError:  # It is new, or the code that creates it reports a better error.
         return
     if info.st_uid != os.geteuid():
-        raise ConfigError(f"{path} belongs to {user_text(info.st_uid)}, but this container runs as "
-                          f"{user_text(os.geteuid())}; run it as the owner, or change the owner with chown -R (in the "
-                          "chart, with storage.changeOwner=true)")
+        raise ConfigError(
+            f"{path} belongs to {user_text(info.st_uid)}, but this container runs as "
+            f"{user_text(os.geteuid())}; run it as the owner, or change the owner with chown -R (in the "
+            "chart, with storage.changeOwner=true)"
+        )
     if not (info.st_mode & stat.S_ISGID and info.st_mode & stat.S_IRWXG and (path / FILE_NAME).exists()):
         return
     log.warning("the group of the volume has access to %s, as after a change of fsGroup; removing that access", path)

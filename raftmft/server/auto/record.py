@@ -65,16 +65,19 @@ class FileRecord:
         except OSError as error:
             if isinstance(error, FileNotFoundError) and self._path.parent.is_dir():
                 return ""
-            raise RecordUnavailable(f"the cluster record {self._path} cannot be read ({error.strerror}); mount its "
-                                    "directory") from None
+            raise RecordUnavailable(
+                f"the cluster record {self._path} cannot be read ({error.strerror}); mount its directory"
+            ) from None
 
     def write(self, cluster_id: str) -> None:
         """See ClusterRecord."""
         try:
             write_file(self._path, f"{cluster_id}\n".encode(), mode=0o644)
         except OSError as error:
-            raise RecordUnavailable(f"the cluster record {self._path} cannot be written ({error.strerror}); make its "
-                                    "directory writable for the container's user") from None
+            raise RecordUnavailable(
+                f"the cluster record {self._path} cannot be written ({error.strerror}); make its "
+                "directory writable for the container's user"
+            ) from None
 
 
 class ConfigMapRecord:
@@ -98,8 +101,12 @@ class ConfigMapRecord:
 
     def write(self, cluster_id: str) -> None:
         """See ClusterRecord. Unlike a POST, a server-side apply can be permitted for a single name."""
-        document = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self._name},
-                    "data": {"cluster-id": cluster_id}}
+        document = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": self._name},
+            "data": {"cluster-id": cluster_id},
+        }
         try:
             written = self._request("PATCH", "?fieldManager=raftmft&force=true", document)
         except RaftmftError as error:
@@ -111,9 +118,15 @@ class ConfigMapRecord:
         from raftmft.outbound.kubernetes import KubernetesApi  # slow to import, and needed only in a pod
 
         api = KubernetesApi()
-        return api.request(method, f"/api/v1/namespaces/{api.namespace}/configmaps/{self._name}{query}", body,
-                           "application/apply-patch+yaml")
+        return api.request(
+            method,
+            f"/api/v1/namespaces/{api.namespace}/configmaps/{self._name}{query}",
+            body,
+            "application/apply-patch+yaml",
+        )
 
     def _unavailable(self, verb: str, cause: object) -> RecordUnavailable:
-        return RecordUnavailable(f"the cluster record in the ConfigMap {self._name} cannot be {verb} ({cause}); check "
-                                 "that the pod can reach the Kubernetes API, and its role")
+        return RecordUnavailable(
+            f"the cluster record in the ConfigMap {self._name} cannot be {verb} ({cause}); check "
+            "that the pod can reach the Kubernetes API, and its role"
+        )

@@ -78,9 +78,12 @@ def may_start(record: ClusterRecord, data_dir: DataDir, waiting: Waiting) -> boo
         try:
             if is_current(record, data_dir, cluster_id):
                 return True
-            waiting.report("this volume belongs to a cluster that a recovery or restore has replaced; copy it if it "
-                           "may have later uploads, which the new cluster deletes, and then run "
-                           f"raftmft join --replace in this container; see {MANUAL}", "Superseded")
+            waiting.report(
+                "this volume belongs to a cluster that a recovery or restore has replaced; copy it if it "
+                "may have later uploads, which the new cluster deletes, and then run "
+                f"raftmft join --replace in this container; see {MANUAL}",
+                "Superseded",
+            )
         except RecordUnavailable as error:
             if not any(_marked_ids(data_dir.path / name, cluster_id) for name in (UNRECORDED, SUPERSEDED)):
                 log.warning("starting, although %s", error)

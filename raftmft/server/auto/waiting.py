@@ -45,11 +45,27 @@ class Waiting:
 
         api, pod = KubernetesApi(), self._auto.settings.name
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        api.request("POST", f"/api/v1/namespaces/{api.namespace}/events", {
-            "metadata": {"generateName": f"{pod}."}, "type": "Warning", "reason": event, "message": message,
-            "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": api.namespace, "name": pod,
-                               "uid": self._auto.pod_uid},
-            "source": {"component": "raftmft"}, "firstTimestamp": now, "lastTimestamp": now, "count": 1})
+        api.request(
+            "POST",
+            f"/api/v1/namespaces/{api.namespace}/events",
+            {
+                "metadata": {"generateName": f"{pod}."},
+                "type": "Warning",
+                "reason": event,
+                "message": message,
+                "involvedObject": {
+                    "apiVersion": "v1",
+                    "kind": "Pod",
+                    "namespace": api.namespace,
+                    "name": pod,
+                    "uid": self._auto.pod_uid,
+                },
+                "source": {"component": "raftmft"},
+                "firstTimestamp": now,
+                "lastTimestamp": now,
+                "count": 1,
+            },
+        )
 
 
 @contextmanager

@@ -32,8 +32,13 @@ MAX_MEMBER_START_ATTEMPTS = 2
 class Autoscaler:
     """Scales a StatefulSet. `on_health(task, error)` is called with a persistent error, and with "" after it."""
 
-    def __init__(self, stateful_set: ScaledSet, facts: Callable[[], Facts], is_paused: Callable[[], bool],
-                 on_health: Callable[[str, str], None]) -> None:
+    def __init__(
+        self,
+        stateful_set: ScaledSet,
+        facts: Callable[[], Facts],
+        is_paused: Callable[[], bool],
+        on_health: Callable[[str, str], None],
+    ) -> None:
         self._set, self._facts, self._is_paused, self._on_health = stateful_set, facts, is_paused, on_health
         self._trend: Trend | None = None
         self._term = self._failures = 0
@@ -66,8 +71,14 @@ class Autoscaler:
         facts, before = self._facts(), observed.pods.replicas
         if observed.policy is None or not facts.has_quorum:
             return
-        replicas, reason, self._trend = decide(observed.policy, observed.pods, facts, self._is_paused(),
-                                               trend if facts.term == self._term else None, trio.current_time())
+        replicas, reason, self._trend = decide(
+            observed.policy,
+            observed.pods,
+            facts,
+            self._is_paused(),
+            trend if facts.term == self._term else None,
+            trio.current_time(),
+        )
         self._term = facts.term
         if replicas == before:
             if reason and reason != self._logged:

@@ -65,8 +65,11 @@ def decide(policy: Policy, pods: Pods, facts: Facts, is_paused: bool, trend: Tre
         return Decision(pods.replicas, "the StatefulSet was scaled down by an operator", None)
     if pods.replicas < policy.min_replicas:
         return Decision(policy.min_replicas, "this is the minimum", None)
-    sessions = sum(facts.load_of(member).sessions for member in facts.members
-                   if numbered(member.name)[0] == pods.name and facts.is_reporting(member))
+    sessions = sum(
+        facts.load_of(member).sessions
+        for member in facts.members
+        if numbered(member.name)[0] == pods.name and facts.is_reporting(member)
+    )
     needed = math.ceil(sessions / policy.sessions_per_member)
     wanted = max(policy.min_replicas, min(policy.max_replicas, needed))
     direction = (wanted > pods.replicas) - (wanted < pods.replicas)

@@ -31,8 +31,14 @@ def autoscaler_tasks(node: Components) -> list[Task]:
     from raftmft.server.autoscaling.stateful_set import ScaledSet
 
     stateful_set = ScaledSet(numbered(node.settings.name)[0])
-    return [Autoscaler(stateful_set, node.view.facts, lambda: node.state.machine.pause.current() is not None,
-                       node.outages.task_changed).task()]
+    return [
+        Autoscaler(
+            stateful_set,
+            node.view.facts,
+            lambda: node.state.machine.pause.current() is not None,
+            node.outages.task_changed,
+        ).task()
+    ]
 
 
 def _is_enabled() -> bool:

@@ -47,19 +47,30 @@ class ScaledSet:
         try:
             return _observed(self._name, found)
         except (KeyError, TypeError, ValueError):
-            raise RaftmftError(f"the annotation {ANNOTATION} of the StatefulSet {self._name} is not valid; correct the "
-                               "values under autoscaling and run helm upgrade") from None
+            raise RaftmftError(
+                f"the annotation {ANNOTATION} of the StatefulSet {self._name} is not valid; correct the "
+                "values under autoscaling and run helm upgrade"
+            ) from None
 
     def scale(self, observed: Observed, replicas: int) -> bool:
         """Sets the number of pods. Returns False if the StatefulSet has changed since it was observed."""
         other = f"/apis/autoscaling/v2/namespaces/{self._api.namespace}/horizontalpodautoscalers/{self._name}"
         if self._request("scale", "GET", other) is not None:
-            raise RaftmftError(f"a HorizontalPodAutoscaler also scales {self._name}; run kubectl delete hpa "
-                               f"{self._name}, or set autoscaling.controller=hpa")
+            raise RaftmftError(
+                f"a HorizontalPodAutoscaler also scales {self._name}; run kubectl delete hpa "
+                f"{self._name}, or set autoscaling.controller=hpa"
+            )
         path = f"{self._api.stateful_set_path(self._name)}/scale?fieldManager={FIELD_MANAGER}"
         try:
-            return self._request("scale", "PATCH", path, {
-                "metadata": {"resourceVersion": observed.version}, "spec": {"replicas": replicas}}) is not None
+            return (
+                self._request(
+                    "scale",
+                    "PATCH",
+                    path,
+                    {"metadata": {"resourceVersion": observed.version}, "spec": {"replicas": replicas}},
+                )
+                is not None
+            )
         except Conflict:
             return False
 
@@ -69,25 +80,39 @@ class ScaledSet:
         except Conflict:
             raise
         except RaftmftError as error:
-            advice = (f"restore the Role {self._name} with helm upgrade" if isinstance(error, AccessDenied)
-                      else "check that the pods can reach the Kubernetes API")
+            advice = (
+                f"restore the Role {self._name} with helm upgrade"
+                if isinstance(error, AccessDenied)
+                else "check that the pods can reach the Kubernetes API"
+            )
             raise RaftmftError(f"cannot {verb} the StatefulSet {self._name}; {advice} ({error})") from None
 
 
 def _observed(name: str, found: dict[str, Any]) -> Observed:
     metadata, status, replicas = found["metadata"], found.get("status", {}), int(found["spec"]["replicas"])
-    is_changing = (status.get("observedGeneration") != metadata.get("generation")
-                   or status.get("currentRevision") != status.get("updateRevision")
-                   or not status.get("replicas") == status.get("updatedReplicas") == replicas)
+    is_changing = (
+        status.get("observedGeneration") != metadata.get("generation")
+        or status.get("currentRevision") != status.get("updateRevision")
+        or not status.get("replicas") == status.get("updatedReplicas") == replicas
+    )
     text = None if metadata.get("deletionTimestamp") else metadata.get("annotations", {}).get(ANNOTATION)
     is_default = replicas == 1 and metadata.get("generation") == 1
-    return Observed(Pods(name, replicas, is_changing), None if text is None else _policy(json.loads(text)),
-                    metadata["resourceVersion"], is_default)
+    return Observed(
+        Pods(name, replicas, is_changing),
+        None if text is None else _policy(json.loads(text)),
+        metadata["resourceVersion"],
+        is_default,
+    )
 
 
 def _policy(values: dict[str, Any]) -> Policy:
-    policy = Policy(int(values["minReplicas"]), int(values["maxReplicas"]), float(values["sessionsPerMember"]),
-                    int(values["scaleUpSeconds"]), int(values["scaleDownSeconds"]))
+    policy = Policy(
+        int(values["minReplicas"]),
+        int(values["maxReplicas"]),
+        float(values["sessionsPerMember"]),
+        int(values["scaleUpSeconds"]),
+        int(values["scaleDownSeconds"]),
+    )
     if not policy.sessions_per_member > 0 or policy.min_replicas < 1:
         raise ValueError("not positive")
     return policy

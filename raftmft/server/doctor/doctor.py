@@ -33,28 +33,62 @@ SKEW_S, HOST_LIMIT_S = 1.0, 10.0
 
 async def without_node(settings: Settings, data_dir: DataDir) -> list[Finding]:
     """Returns the findings for a host whose node is not running, including what may prevent it from starting."""
-    findings = [Finding("node", PROBLEM, "it does not respond, so UDP, clocks and versions are not checked",
-                        "start it (systemctl start raftmft), or read its log (journalctl -u raftmft)")]
+    findings = [
+        Finding(
+            "node",
+            PROBLEM,
+            "it does not respond, so UDP, clocks and versions are not checked",
+            "start it (systemctl start raftmft), or read its log (journalctl -u raftmft)",
+        )
+    ]
     try:
         check_host(settings, data_dir)
     except ConfigError as error:
-        findings.append(Finding("ports", PROBLEM, str(error).partition(";")[0],
-                                "stop the program that uses the port, or change raftmft.toml"))
+        findings.append(
+            Finding(
+                "ports",
+                PROBLEM,
+                str(error).partition(";")[0],
+                "stop the program that uses the port, or change raftmft.toml",
+            )
+        )
     spare, seed = read_spare(data_dir), data_dir.read_seed()
-    others = sorted({(one.host, one.port) for one in spare.others} if spare else
-                    {(one.host, one.peer_port) for one in seed.members if one.id != seed.me})
-    return findings + host.examine(settings, data_dir) + await network.run_concurrently([
-        *(partial(network.dns, name) for name in sorted({settings.advertise, *dict(others)})),
-        *(partial(network.port, "a member", *address) for address in others)])
+    others = sorted(
+        {(one.host, one.port) for one in spare.others}
+        if spare
+        else {(one.host, one.peer_port) for one in seed.members if one.id != seed.me}
+    )
+    return (
+        findings
+        + host.examine(settings, data_dir)
+        + await network.run_concurrently(
+            [
+                *(partial(network.dns, name) for name in sorted({settings.advertise, *dict(others)})),
+                *(partial(network.port, "a member", *address) for address in others),
+            ]
+        )
+    )
 
 
 class Doctor:
     """The checks of a running node. `dial(member)` opens a new, authenticated connection to a member."""
 
-    def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
-                 gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
-                 admin_validity: Callable[[], Validity], https: Callable[[], list[Finding]] = list,
-                 others: Sequence[network.Check] = (), *, host_limit_s: float = HOST_LIMIT_S) -> None:
+    def __init__(
+        self,
+        me: str,
+        settings: Settings,
+        data_dir: DataDir,
+        view: ClusterView,
+        links: PeerLinks,
+        gossip: Gossip,
+        dial: Callable[[str], Awaitable[TlsStream]],
+        had_crashed: bool,
+        admin_validity: Callable[[], Validity],
+        https: Callable[[], list[Finding]] = list,
+        others: Sequence[network.Check] = (),
+        *,
+        host_limit_s: float = HOST_LIMIT_S,
+    ) -> None:
         self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
         self.host_limit_s = host_limit_s
         self._links, self._gossip, self._dial = links, gossip, dial
@@ -68,11 +102,20 @@ class Doctor:
         """Runs all checks, which takes a few seconds. Concurrent calls run one after another."""
         members = sorted(self._view.members(), key=lambda member: member.name)
         async with self._turn:
-            return await network.run_concurrently([
-                self._node, *self._others, self._host,
-                *(partial(network.dns, name) for name in sorted({m.host for m in members})),
-                *(partial(check, member) for member in members if member.id != self._me
-                  for check in (self._tcp, self._udp, self._ask))])
+            return await network.run_concurrently(
+                [
+                    self._node,
+                    *self._others,
+                    self._host,
+                    *(partial(network.dns, name) for name in sorted({m.host for m in members})),
+                    *(
+                        partial(check, member)
+                        for member in members
+                        if member.id != self._me
+                        for check in (self._tcp, self._udp, self._ask)
+                    ),
+                ]
+            )
 
     async def _node(self) -> list[Finding]:
         runs: dict[str, list[str]] = {}
@@ -80,16 +123,34 @@ class Doctor:
             runs.setdefault(f"{member.version or 'unknown'} (feature level {member.supports})", []).append(member.name)
         has_quorum, admin = self._view.facts().can_commit, self._admin_validity()
         return [
-            judged("node", f"{self._settings.name} is running {'with' if has_quorum else 'without'} a quorum",
-                   "start the other members, or repair the connections to them", problem=not has_quorum),
-            judged("last stop", "killed, crashed or lost power" if self._had_crashed else "clean",
-                   "look for the cause in the log from before this start", warning=self._had_crashed),
-            judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
-                   "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
-            self._copies(), self._health(), *self._distance(),
-            *([host.validity("admin port", admin, "renew the certificate that admin_certificate names")]
-              if admin.end_ms else []),
-            *self._https()]
+            judged(
+                "node",
+                f"{self._settings.name} is running {'with' if has_quorum else 'without'} a quorum",
+                "start the other members, or repair the connections to them",
+                problem=not has_quorum,
+            ),
+            judged(
+                "last stop",
+                "killed, crashed or lost power" if self._had_crashed else "clean",
+                "look for the cause in the log from before this start",
+                warning=self._had_crashed,
+            ),
+            judged(
+                "versions",
+                "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
+                "finish the upgrade (docs/operations/upgrade.md)",
+                warning=len(runs) > 1,
+            ),
+            self._copies(),
+            self._health(),
+            *self._distance(),
+            *(
+                [host.validity("admin port", admin, "renew the certificate that admin_certificate names")]
+                if admin.end_ms
+                else []
+            ),
+            *self._https(),
+        ]
 
     def _copies(self) -> Finding:
         facts = self._view.facts()
@@ -99,30 +160,55 @@ class Doctor:
     def _health(self) -> Finding:
         """Reports the members that answer but do not work. The network checks cover the others."""
         facts = self._view.facts()
-        problems = [f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
-                    for member in facts.members if facts.is_reporting(member) and not facts.is_working(member)]
-        return judged("health", "; ".join(problems) or "no member is slow, stalled or behind",
-                      "check that host's disks and log (docs/operations/runbook.md)", problem=bool(problems))
+        problems = [
+            f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
+            for member in facts.members
+            if facts.is_reporting(member) and not facts.is_working(member)
+        ]
+        return judged(
+            "health",
+            "; ".join(problems) or "no member is slow, stalled or behind",
+            "check that host's disks and log (docs/operations/runbook.md)",
+            problem=bool(problems),
+        )
 
     def _distance(self) -> list[Finding]:
         """Reports the round trips. A distant member may be intended, but a distant leader delays every client."""
         facts = self._view.facts()
         distances = facts.distances
-        times = [f"{member.name} {1000 * distances.round_trips_s[member.id]:.1f} ms"
-                 for member in facts.members
-                 if member.id != self._me and member.id in distances.round_trips_s and facts.is_reporting(member)]
-        distant = [f"{'the leader ' * (member.id == facts.leader)}{member.name} is distant: {reason}"
-                   for member in facts.members if (reason := distances.reason(member.id))]
-        return [judged("round trips", "; ".join([", ".join(sorted(times)), *distant]),
-                       "choose a near leader with raftmft member transfer-leader",
-                       warning=facts.leader in distances.distant)] if times else []
+        times = [
+            f"{member.name} {1000 * distances.round_trips_s[member.id]:.1f} ms"
+            for member in facts.members
+            if member.id != self._me and member.id in distances.round_trips_s and facts.is_reporting(member)
+        ]
+        distant = [
+            f"{'the leader ' * (member.id == facts.leader)}{member.name} is distant: {reason}"
+            for member in facts.members
+            if (reason := distances.reason(member.id))
+        ]
+        return (
+            [
+                judged(
+                    "round trips",
+                    "; ".join([", ".join(sorted(times)), *distant]),
+                    "choose a near leader with raftmft member transfer-leader",
+                    warning=facts.leader in distances.distant,
+                )
+            ]
+            if times
+            else []
+        )
 
     async def _host(self) -> list[Finding]:
         with trio.move_on_after(self.host_limit_s):
-            return await trio.to_thread.run_sync(host.examine, self._settings, self._data_dir, abandon_on_cancel=True,
-                                                 limiter=self._at_disk)
-        return [Finding("disk sync", PROBLEM, f"no response within {self.host_limit_s:g} s",
-                        "check the disk for errors (dmesg)")]
+            return await trio.to_thread.run_sync(
+                host.examine, self._settings, self._data_dir, abandon_on_cancel=True, limiter=self._at_disk
+            )
+        return [
+            Finding(
+                "disk sync", PROBLEM, f"no response within {self.host_limit_s:g} s", "check the disk for errors (dmesg)"
+            )
+        ]
 
     async def _tcp(self, member: MemberRow) -> list[Finding]:
         if not (why := await self._connection_error(member.id)):
@@ -134,11 +220,20 @@ class Doctor:
 
     async def _udp(self, member: MemberRow) -> list[Finding]:
         answers = await self._gossip.answers_by_udp(member.id, LIMIT_S)
-        advice = (f"TCP works, so check the firewall: also allow {member.gossip_port}/udp in both directions"
-                  if self._links.hears(member.id) else "fix the TCP connection first")
+        advice = (
+            f"TCP works, so check the firewall: also allow {member.gossip_port}/udp in both directions"
+            if self._links.hears(member.id)
+            else "fix the TCP connection first"
+        )
         where = address_text(member.host, member.gossip_port)
-        return [judged(f"UDP to {member.name}", f"{where} {'responds' if answers else 'does not respond'}", advice,
-                       problem=not answers)]
+        return [
+            judged(
+                f"UDP to {member.name}",
+                f"{where} {'responds' if answers else 'does not respond'}",
+                advice,
+                problem=not answers,
+            )
+        ]
 
     async def _ask(self, member: MemberRow) -> list[Finding]:
         try:
@@ -147,14 +242,30 @@ class Doctor:
             ahead_s = theirs - min(max(theirs, asked), time.time())  # a lower bound, since the reply takes time
             why = await self._links.request(member.id, CALL_BACK, timeout_s=2 * LIMIT_S)
         except RaftmftError:
-            return [Finding(f"clock of {member.name}", WARNING, "the member does not report its time",
-                            "start or upgrade that member")]
+            return [
+                Finding(
+                    f"clock of {member.name}",
+                    WARNING,
+                    "the member does not report its time",
+                    "start or upgrade that member",
+                )
+            ]
         here = address_text(self._settings.advertise, self._settings.peer_port)
         return [
-            judged(f"clock of {member.name}", f"{ahead_s:+.1f} s", "synchronize both clocks (timedatectl set-ntp true)",
-                   warning=abs(ahead_s) > SKEW_S, problem=abs(ahead_s) > FRESH_S),
-            judged("advertised address", f"{member.name} {'cannot' if why else 'can'} reach this member at {here}",
-                   "check advertise and listen in raftmft.toml, and this host's firewall", problem=bool(why))]
+            judged(
+                f"clock of {member.name}",
+                f"{ahead_s:+.1f} s",
+                "synchronize both clocks (timedatectl set-ntp true)",
+                warning=abs(ahead_s) > SKEW_S,
+                problem=abs(ahead_s) > FRESH_S,
+            ),
+            judged(
+                "advertised address",
+                f"{member.name} {'cannot' if why else 'can'} reach this member at {here}",
+                "check advertise and listen in raftmft.toml, and this host's firewall",
+                problem=bool(why),
+            ),
+        ]
 
     async def _connection_error(self, member: str) -> str:
         with trio.move_on_after(LIMIT_S):

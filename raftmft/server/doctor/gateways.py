@@ -35,9 +35,11 @@ async def examine(machine: Machine, gateways: Sequence[KnownGateway]) -> list[Fi
         return []
     options = machine.options
     url = urlsplit(options.get(PUBLIC_URL_KEY))
-    public = {SFTP: [with_port(text, 22) for text in options.get(PUBLIC_ADDRESS_KEY)],
-              HTTPS: [(url.hostname, url.port or 443)] if url.hostname else [],
-              FTPS: [with_port(text, 21) for text in options.get(FTP_ADDRESS_KEY)]}
+    public = {
+        SFTP: [with_port(text, 22) for text in options.get(PUBLIC_ADDRESS_KEY)],
+        HTTPS: [(url.hostname, url.port or 443)] if url.hostname else [],
+        FTPS: [with_port(text, 21) for text in options.get(FTP_ADDRESS_KEY)],
+    }
     members = {member.host for member in machine.members.list()}
     resolved = await network.resolve_all(members | {host for listed in public.values() for host, _ in listed})
     of_members = {address for host in members for address in resolved[host]}
@@ -46,21 +48,36 @@ async def examine(machine: Machine, gateways: Sequence[KnownGateway]) -> list[Fi
     return [*public_addresses(gateways, public, resolved), *checks.findings()]
 
 
-def public_addresses(gateways: Sequence[KnownGateway], public: Mapping[str, Sequence[tuple[str, int]]],
-                     resolved: Mapping[str, Collection[str]]) -> Iterator[Finding]:
+def public_addresses(
+    gateways: Sequence[KnownGateway],
+    public: Mapping[str, Sequence[tuple[str, int]]],
+    resolved: Mapping[str, Collection[str]],
+) -> Iterator[Finding]:
     """Compares the addresses that partners are given, by protocol, with the gateways' ports."""
     for protocol, key in _OPTIONS.items():
         if not public[protocol] and any(protocol in one.report.ports for one in gateways):
-            yield Finding(PUBLIC, WARNING, f"{key} is not set, so partners are given the members' own addresses",
-                          f"run raftmft config set {key} with the address of the gateways", is_advisory=True)
+            yield Finding(
+                PUBLIC,
+                WARNING,
+                f"{key} is not set, so partners are given the members' own addresses",
+                f"run raftmft config set {key} with the address of the gateways",
+                is_advisory=True,
+            )
         for host, port in public[protocol]:
             there = [one for one in gateways if set(resolved[host]).intersection(one.report.addresses)]
-            if there and not any(label.startswith(protocol) and number == port
-                                 for one in there for label, number in one.report.ports.items()):
-                yield Finding(PUBLIC, WARNING, f"{key} has {address_text(host, port)}, but {there[0].name} does not "
-                                               f"serve {protocol.upper()} on that port",
-                              "unless that port is redirected, correct the option; see raftmft gateway list",
-                              is_advisory=True)
+            if there and not any(
+                label.startswith(protocol) and number == port
+                for one in there
+                for label, number in one.report.ports.items()
+            ):
+                yield Finding(
+                    PUBLIC,
+                    WARNING,
+                    f"{key} has {address_text(host, port)}, but {there[0].name} does not "
+                    f"serve {protocol.upper()} on that port",
+                    "unless that port is redirected, correct the option; see raftmft gateway list",
+                    is_advisory=True,
+                )
 
 
 class PassiveChecks:
@@ -83,17 +100,26 @@ class PassiveChecks:
                 yield self._unknown(one)
             yield from self._pools.findings(one)
         for pool in sorted({one.pool for one in self._pools.serving if one.pool and not self._has_proxy}):
-            yield Finding(POOL, WARNING, f"{pool}: if its load balancer hides the clients' addresses, only TLS session "
-                                         "reuse keeps a client from taking another's data connection",
-                          "enable the PROXY protocol and set proxy.trusted, unless the addresses are preserved",
-                          is_advisory=True)
+            yield Finding(
+                POOL,
+                WARNING,
+                f"{pool}: if its load balancer hides the clients' addresses, only TLS session "
+                "reuse keeps a client from taking another's data connection",
+                "enable the PROXY protocol and set proxy.trusted, unless the addresses are preserved",
+                is_advisory=True,
+            )
 
     def _unknown(self, one: KnownGateway) -> Finding:
         """Such a gateway reports no failures either, so a suspicion is enough for a warning."""
         text = f"{one.name}: unknown, because version {one.report.version} does not report them"
         if rivals := self._at_address_of(one, self._pools.outsiders(one)):
-            return Finding(RANGE, WARNING, f"{text}; data connections may reach the wrong gateway",
-                           f"upgrade the gateway; then, {pool_advice([one, *rivals])}", is_advisory=True)
+            return Finding(
+                RANGE,
+                WARNING,
+                f"{text}; data connections may reach the wrong gateway",
+                f"upgrade the gateway; then, {pool_advice([one, *rivals])}",
+                is_advisory=True,
+            )
         return Finding(RANGE, OK, text)
 
     def _address(self, name: str, report: Report) -> Finding:
@@ -103,33 +129,62 @@ class PassiveChecks:
         advice = _ADVERTISE.format(public[0] if len(public) == 1 and public[0] not in own else "PUBLIC_ADDRESS")
         works = not is_frequent(TIMED_OUT, report.outcomes)  # most clients use EPSV, or ignore the address
         if report.private_address:
-            return Finding(ADDRESS, WARNING, f"{name}: PASV announces the private address {report.private_address} to "
-                                             "clients on the internet", advice, is_advisory=works)
+            return Finding(
+                ADDRESS,
+                WARNING,
+                f"{name}: PASV announces the private address {report.private_address} to clients on the internet",
+                advice,
+                is_advisory=works,
+            )
         if host != DIALED:
             if parse_host(host) is not None and public and host not in public:
                 is_unreachable = _are_private([host]) and not _are_private(public)
-                return Finding(ADDRESS, WARNING, f"{name}: PASV announces {host}, but clients dial {public[0]}", advice,
-                               is_advisory=works or not is_unreachable)
+                return Finding(
+                    ADDRESS,
+                    WARNING,
+                    f"{name}: PASV announces {host}, but clients dial {public[0]}",
+                    advice,
+                    is_advisory=works or not is_unreachable,
+                )
             return Finding(ADDRESS, OK, f"{name}: PASV announces {host}")
         if own and public and self._translated.issuperset(public) and not self._has_proxy:
-            return Finding(ADDRESS, WARNING, f"{name}: PASV announces the gateway's own address {own[0]}, but clients "
-                                             f"dial {public[0]}", advice,
-                           is_advisory=works or not all(one.report.listen and one.is_connected for one in self._all))
+            return Finding(
+                ADDRESS,
+                WARNING,
+                f"{name}: PASV announces the gateway's own address {own[0]}, but clients dial {public[0]}",
+                advice,
+                is_advisory=works or not all(one.report.listen and one.is_connected for one in self._all),
+            )
         if own and not self._public and _are_private(own) and not self._has_proxy:
-            return Finding(ADDRESS, WARNING, f"{name}: PASV announces the private address {own[0]}",
-                           f"if it is behind NAT: {advice}", is_advisory=True)
+            return Finding(
+                ADDRESS,
+                WARNING,
+                f"{name}: PASV announces the private address {own[0]}",
+                f"if it is behind NAT: {advice}",
+                is_advisory=True,
+            )
         return Finding(ADDRESS, OK, f"{name}: PASV announces the address that the client has dialed")
 
     def _range(self, one: KnownGateway) -> Finding:
         text = f"{one.name}: {one.report.passive_ports}"
         if rivals := self._at_address_of(one, self._pools.overlapping(one)):
-            return Finding(RANGE, WARNING, f"{text} are also used by {rivals[0].name} at the same public address, so "
-                                           "data connections may reach the wrong gateway",
-                           pool_advice([one, *rivals]), is_advisory=True)
+            return Finding(
+                RANGE,
+                WARNING,
+                f"{text} are also used by {rivals[0].name} at the same public address, so "
+                "data connections may reach the wrong gateway",
+                pool_advice([one, *rivals]),
+                is_advisory=True,
+            )
         size = sum(other.pool == one.pool for other in self._all) if one.pool else 1
         if len(port_range_of(one.report.passive_ports)) < size * LEAST_PORTS:
-            return Finding(RANGE, WARNING, f"{text} are so few that simultaneous transfers may fail with 425",
-                           f"{_WIDEN}, with at least {size * LEAST_PORTS} ports", is_advisory=True)
+            return Finding(
+                RANGE,
+                WARNING,
+                f"{text} are so few that simultaneous transfers may fail with 425",
+                f"{_WIDEN}, with at least {size * LEAST_PORTS} ports",
+                is_advisory=True,
+            )
         return Finding(RANGE, OK, text)
 
     def _at_address_of(self, one: KnownGateway, others: Sequence[KnownGateway]) -> list[KnownGateway]:
@@ -150,18 +205,29 @@ class PassiveChecks:
         others = self._pools.outsiders(one)
         has_rivals = bool(self._at_address_of(one, self._pools.overlapping(one)))
         causes = {
-            TIMED_OUT: ("did not arrive", (f"{pool_advice([one, *others])}; otherwise, " if others else "")
-                        + f"let clients reach {report.passive_ports}/tcp of the gateway, and check --ftp-advertise"),
-            STRANGER: ("came from another address than their control connection",
-                       "behind a load balancer, enable the PROXY protocol on all ports, and set proxy.trusted"),
+            TIMED_OUT: (
+                "did not arrive",
+                (f"{pool_advice([one, *others])}; otherwise, " if others else "")
+                + f"let clients reach {report.passive_ports}/tcp of the gateway, and check --ftp-advertise",
+            ),
+            STRANGER: (
+                "came from another address than their control connection",
+                "behind a load balancer, enable the PROXY protocol on all ports, and set proxy.trusted",
+            ),
             BAD_HEADER: ("had no PROXY header", "enable the PROXY protocol on the passive ports too"),
-            EXHAUSTED: ("found no free port", f"{_WIDEN}, and an IP address that no other gateway listens on")}
+            EXHAUSTED: ("found no free port", f"{_WIDEN}, and an IP address that no other gateway listens on"),
+        }
         for outcome, (what, advice) in causes.items():
             if is_frequent(outcome, report.outcomes):
                 is_explained = has_rivals if outcome == TIMED_OUT else outcome != STRANGER
                 count = report.outcomes[outcome]
-                yield Finding(DATA, WARNING, f"{one.name}: {count} of the last {total} {what}", advice,
-                              is_advisory=not is_explained)
+                yield Finding(
+                    DATA,
+                    WARNING,
+                    f"{one.name}: {count} of the last {total} {what}",
+                    advice,
+                    is_advisory=not is_explained,
+                )
 
 
 def _are_private(addresses: Collection[str]) -> bool:

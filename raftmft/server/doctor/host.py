@@ -38,16 +38,34 @@ def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
         ("free space", lambda: _space(settings, data_dir)),
         ("open files", _limit),
         ("SQLite", _sqlite),
-        ("certificate", lambda: expiry("certificate", expires_at(files.certificate.read_bytes()),
-                                       "check the clock, then run raftmft cert renew")),
-        ("authority", lambda: expiry("authority", expires_at(files.authority.read_bytes()),
-                                     "it should have been rotated automatically; see raftmft ca status")),
+        (
+            "certificate",
+            lambda: expiry(
+                "certificate",
+                expires_at(files.certificate.read_bytes()),
+                "check the clock, then run raftmft cert renew",
+            ),
+        ),
+        (
+            "authority",
+            lambda: expiry(
+                "authority",
+                expires_at(files.authority.read_bytes()),
+                "it should have been rotated automatically; see raftmft ca status",
+            ),
+        ),
     ):
         try:
             findings.append(run())
         except (OSError, ValueError, RaftmftError) as error:
-            findings.append(Finding(check, PROBLEM, getattr(error, "strerror", None) or "it cannot be read",
-                                    f"check {data_dir.path} and its disk"))
+            findings.append(
+                Finding(
+                    check,
+                    PROBLEM,
+                    getattr(error, "strerror", None) or "it cannot be read",
+                    f"check {data_dir.path} and its disk",
+                )
+            )
     return findings + _family(settings)
 
 
@@ -55,10 +73,17 @@ def _family(settings: Settings) -> list[Finding]:
     if families.default_listen(settings.advertise) == families.ANY_IPV4:
         return []
     keys = [key for key in ("listen", "admin_listen") if getattr(settings, key) == families.ANY_IPV4]
-    return [judged("IPv6", f"{key} accepts only IPv4, but {settings.advertise} needs IPv6",
-                   f'check the firewall for IPv6, set {key} = "::" in raftmft.toml, and restart the node',
-                   warning=True, problem=key == "listen")
-            for key in keys if key == "listen" or families.is_ipv6_only()]
+    return [
+        judged(
+            "IPv6",
+            f"{key} accepts only IPv4, but {settings.advertise} needs IPv6",
+            f'check the firewall for IPv6, set {key} = "::" in raftmft.toml, and restart the node',
+            warning=True,
+            problem=key == "listen",
+        )
+        for key in keys
+        if key == "listen" or families.is_ipv6_only()
+    ]
 
 
 def expiry(check: str, end: datetime, advice: str, begin: datetime | None = None) -> Finding:
@@ -70,8 +95,13 @@ def validity(check: str, period: Validity, advice: str) -> Finding:
     """Returns the finding for a certificate that is valid in this period."""
     now, end = datetime.now(UTC), datetime.fromtimestamp(period.end_ms // 1000, UTC)
     hour = f" at {end:%H:%M} UTC" if abs(end - now).days < 2 else ""
-    return judged(check, f"{'expired' if end < now else 'expires'} on {end:%Y-%m-%d}{hour}", advice,
-                  warning=1000 * now.timestamp() >= period.warning_ms(SOON_DAYS * DAY_MS), problem=end < now)
+    return judged(
+        check,
+        f"{'expired' if end < now else 'expires'} on {end:%Y-%m-%d}{hour}",
+        advice,
+        warning=1000 * now.timestamp() >= period.warning_ms(SOON_DAYS * DAY_MS),
+        problem=end < now,
+    )
 
 
 def _sync(data_dir: DataDir) -> Finding:
@@ -83,9 +113,13 @@ def _sync(data_dir: DataDir) -> Finding:
             os.fdatasync(file.fileno())
             times.append(time.monotonic() - began)
     usual_ms = 1000 * statistics.median(times)
-    return judged("disk sync", f"{usual_ms:.1f} ms (median), {1000 * max(times):.1f} ms (slowest)",
-                  "every upload waits for a sync; use a faster or less busy disk", warning=usual_ms > SLOW_MS,
-                  problem=usual_ms > TOO_SLOW_MS)
+    return judged(
+        "disk sync",
+        f"{usual_ms:.1f} ms (median), {1000 * max(times):.1f} ms (slowest)",
+        "every upload waits for a sync; use a faster or less busy disk",
+        warning=usual_ms > SLOW_MS,
+        problem=usual_ms > TOO_SLOW_MS,
+    )
 
 
 def _disks(data_dir: DataDir) -> Finding:
@@ -98,9 +132,13 @@ def _disks(data_dir: DataDir) -> Finding:
 
 def _space(settings: Settings, data_dir: DataDir) -> Finding:
     disk = look_at(data_dir.chunks, settings.segment_bytes)
-    return judged("free space", f"{disk.percent} % full, {disk.room / (1 << 30):.1f} GiB available for content",
-                  "free up space, add a member, or lower this member's weight (raftmft member set-weight)",
-                  warning=disk.room < disk.size // FILLING_SHARE, problem=disk.room < LEAST_ROOM_BYTES)
+    return judged(
+        "free space",
+        f"{disk.percent} % full, {disk.room / (1 << 30):.1f} GiB available for content",
+        "free up space, add a member, or lower this member's weight (raftmft member set-weight)",
+        warning=disk.room < disk.size // FILLING_SHARE,
+        problem=disk.room < LEAST_ROOM_BYTES,
+    )
 
 
 def _sqlite() -> Finding:
@@ -110,5 +148,10 @@ def _sqlite() -> Finding:
 
 def _limit() -> Finding:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return judged("open files", f"at most {most}", "raise the limit to 65536 (LimitNOFILE= in the unit, or ulimit -n)",
-                  warning=most < ENOUGH_FILES, problem=most < LEAST_FILES)
+    return judged(
+        "open files",
+        f"at most {most}",
+        "raise the limit to 65536 (LimitNOFILE= in the unit, or ulimit -n)",
+        warning=most < ENOUGH_FILES,
+        problem=most < LEAST_FILES,
+    )

@@ -38,8 +38,14 @@ async def dns(host: str) -> list[Finding]:
     with trio.move_on_after(LIMIT_S), suppress(OSError, UnicodeError):
         found = sorted({str(row[4][0]) for row in await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)})
         took_s = trio.current_time() - began
-        return [judged("DNS", f"{host} resolves to {', '.join(found)} ({1000 * took_s:.0f} ms)",
-                       "slow lookups delay relayed clients; check /etc/resolv.conf", warning=took_s > SLOW_DNS_S)]
+        return [
+            judged(
+                "DNS",
+                f"{host} resolves to {', '.join(found)} ({1000 * took_s:.0f} ms)",
+                "slow lookups delay relayed clients; check /etc/resolv.conf",
+                warning=took_s > SLOW_DNS_S,
+            )
+        ]
     return [Finding("DNS", PROBLEM, f"{host} does not resolve", "add it to DNS or to /etc/hosts")]
 
 
@@ -63,5 +69,11 @@ async def port(name: str, host: str, number: int) -> list[Finding]:
     with trio.move_on_after(LIMIT_S), suppress(OSError, UnicodeError):
         async with await trio.open_tcp_stream(host, number):
             return [Finding(f"TCP to {name}", OK, f"{address_text(host, number)} is open")]
-    return [Finding(f"TCP to {name}", PROBLEM, f"{address_text(host, number)} does not accept connections",
-                    f"start the node on that host, or allow {number}/tcp in the firewall")]
+    return [
+        Finding(
+            f"TCP to {name}",
+            PROBLEM,
+            f"{address_text(host, number)} does not accept connections",
+            f"start the node on that host, or allow {number}/tcp in the firewall",
+        )
+    ]

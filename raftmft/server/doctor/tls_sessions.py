@@ -15,8 +15,10 @@ from raftmft.server.doctor.network import LIMIT_S
 from raftmft.text.display import clipped
 from raftmft.wire.worker.control import ProbeTickets
 
-FIX = ("install the raftmft package or single file on that host, or use a CPython that links OpenSSL 3 dynamically; "
-       "also check that no security policy forbids the callbacks of ctypes")
+FIX = (
+    "install the raftmft package or single file on that host, or use a CPython that links OpenSSL 3 dynamically; "
+    "also check that no security policy forbids the callbacks of ctypes"
+)
 
 
 class TlsSessionCheck:
@@ -50,5 +52,6 @@ def finding_of(name: str, answer: Any) -> Finding:
             return Finding(check, OK, "FTPS sessions can be extended, and new tickets are sent")
         case {"faults": [*faults]}:
             return Finding(check, WARNING, clipped("; ".join(map(str, faults)), 300), FIX, is_advisory=True)
-    return Finding(check, WARNING, f"not checked: {clipped(str(answer), 200)}", "see that member's log",
-                   is_advisory=True)
+    return Finding(
+        check, WARNING, f"not checked: {clipped(str(answer), 200)}", "see that member's log", is_advisory=True
+    )

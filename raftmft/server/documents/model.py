@@ -16,9 +16,13 @@ LEFT_OUT = "left_out"
 """The key that lists omissions in an export whose format has no comments. `apply` ignores it."""
 
 
-_OPTIONS = Section(OptionValues, "cluster-wide options",
-                   lambda export: export.stored.options | export.stored.inherited_options, needs_admin=True,
-                   is_named=False)
+_OPTIONS = Section(
+    OptionValues,
+    "cluster-wide options",
+    lambda export: export.stored.options | export.stored.inherited_options,
+    needs_admin=True,
+    is_named=False,
+)
 SECTIONS = {"options": _OPTIONS} | {name: one for feature in FEATURES for name, one in feature.sections.items()}
 
 

@@ -56,10 +56,14 @@ def _plan_options(plan: Plan) -> None:
         if (needed := OPTIONS[key].level_of(text)) > plan.stored.level:
             raise ValueError(f"option {key}: {not_yet(needed, plan.stored.level)}")
         if key == DELETE_AFTER_KEY and is_shorter(int(text or 0), int(stored.get(key, 0))):
-            raise ValueError(f"option {key}: only two keepers can set or shorten this period; have both run raftmft "
-                             f"config set {key} {period_text(int(text))} first")
-        plan.add(Phase.LAST_OPTIONS if key in (ALGORITHMS_KEY, TOTP_KEY) else Phase.OPTIONS,
-                 Change("set", OPTION, key, {"value": text}))
+            raise ValueError(
+                f"option {key}: only two keepers can set or shorten this period; have both run raftmft "
+                f"config set {key} {period_text(int(text))} first"
+            )
+        plan.add(
+            Phase.LAST_OPTIONS if key in (ALGORITHMS_KEY, TOTP_KEY) else Phase.OPTIONS,
+            Change("set", OPTION, key, {"value": text}),
+        )
         before, after = (OPTIONS[key].shown(one) or "its default" for one in (stored.get(key, ""), text))
         plan.describe("change", OPTION, key, [f"from {before} to {after}"])
         if key == TRASH_LIMIT_KEY and (purged := limit_change(plan.stored.view, int(text or 0)).warnings):
@@ -68,5 +72,6 @@ def _plan_options(plan: Plan) -> None:
         if losses and plan.stored.view.rows("SELECT 1 FROM as2_messages LIMIT 1"):
             plan.lose(f"change option {key}", losses)
         if key == "replicas" and (copies := int(text or plan.stored.settings.first_replicas)) < (
-                plan.stored.settings.replicas):
+            plan.stored.settings.replicas
+        ):
             plan.lose("change option replicas", [f"all copies of each file beyond {copies} are deleted"])

@@ -40,10 +40,12 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool)
     if len(facts.members) == 1:
         impact.refusal = f"{member.name} is the only member"
     _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
-    impact.warnings += [f"{one.name} is {facts.condition_of(one)}, which can delay the removal or leave the cluster "
-                        f"without a working majority: {facts.health_of(one).reason}."
-                        for one in facts.members
-                        if one.id != member.id and facts.is_reporting(one) and not facts.is_working(one)]
+    impact.warnings += [
+        f"{one.name} is {facts.condition_of(one)}, which can delay the removal or leave the cluster "
+        f"without a working majority: {facts.health_of(one).reason}."
+        for one in facts.members
+        if one.id != member.id and facts.is_reporting(one) and not facts.is_working(one)
+    ]
     if force and stored.number and (reason := _why_at_risk(facts, member)):
         impact.count("files_at_risk", stored)
         impact.warnings.append(f"Up to {stored.text('files')} may be lost, because {reason}.")
@@ -75,8 +77,13 @@ def host_key_removal(keys: Sequence[HostKey], fingerprint: str) -> Impact:
 def host_key_replacement(keys: Sequence[HostKey], kind: str | None, announced: bool) -> Impact:
     """Previews replacing current host keys: all, those of one `kind`, or those with an `announced` successor."""
     successors = {key.kind for key in keys if key.state == NEXT}
-    return _retirement([key for key in keys if key.state == CURRENT and kind in (None, key.kind)
-                        and (key.kind in successors or not announced)])
+    return _retirement(
+        [
+            key
+            for key in keys
+            if key.state == CURRENT and kind in (None, key.kind) and (key.kind in successors or not announced)
+        ]
+    )
 
 
 def _retirement(keys: Sequence[HostKey]) -> Impact:
@@ -94,8 +101,10 @@ def _copies(facts: Facts, without: MemberRow | None = None) -> int:
 def _add_fewer_copies(impact: Impact, stored: Amount, before: int, after: int) -> None:
     if 0 < after < before:
         impact.count("copies", Amount(stored.number * (before - after), stored.size * (before - after)))
-        impact.warnings.append(f"Every file goes from {before} copies to {after}; the cluster has "
-                               f"{stored.text('files')}." + " A single disk failure then loses files." * (after == 1))
+        impact.warnings.append(
+            f"Every file goes from {before} copies to {after}; the cluster has "
+            f"{stored.text('files')}." + " A single disk failure then loses files." * (after == 1)
+        )
 
 
 def _why_at_risk(facts: Facts, member: MemberRow) -> str:
@@ -137,8 +146,9 @@ def client_ca_removal(view: StateView, fingerprint: str) -> Impact:
     impact.count("authorities", Amount(1))
     if len(trusted) == 1:
         impact.lines.append("It is the last CA, so users who need a client certificate cannot log in by FTPS.")
-    elif view.catalog.rows("SELECT 1 FROM terms WHERE json_extract(fields, '$.' || ?) != '' LIMIT 1",
-                           ACCEPTED_CERTIFICATES):
+    elif view.catalog.rows(
+        "SELECT 1 FROM terms WHERE json_extract(fields, '$.' || ?) != '' LIMIT 1", ACCEPTED_CERTIFICATES
+    ):
         impact.lines.append("Those in raftmft ftp client-cert list do not depend on a CA, and stay accepted.")
     return impact
 
@@ -151,6 +161,8 @@ def keeper_removal(machine: Machine, name: str) -> Impact:
         impact.count("keepers", Amount(1))
         impact.lines.append(f"{name} stops counting as a keeper, which leaves {counted(len(keepers) - 1, 'keeper')}.")
         if len(keepers) <= 2:
-            impact.warnings.append("With fewer than two keepers, nobody can release a legal hold or shorten a "
-                                   "write-once period. First name other keepers with raftmft retention keepers.")
+            impact.warnings.append(
+                "With fewer than two keepers, nobody can release a legal hold or shorten a "
+                "write-once period. First name other keepers with raftmft retention keepers."
+            )
     return impact

@@ -28,32 +28,44 @@ async def preview(machine: Machine, pause: Pause, counts: Counts, drop_events: b
     _add_content(impact, machine, counts)
     for feature in FEATURES:
         await feature.preview_resume(impact, machine, pause, drop_events, now_ms)
-    impact.warnings.append("If the cluster that made the backup is still running, do not resume this one: both would "
-                           "run the same rules and use the same receivers.")
+    impact.warnings.append(
+        "If the cluster that made the backup is still running, do not resume this one: both would "
+        "run the same rules and use the same receivers."
+    )
     return impact
 
 
 def _add_content(impact: Impact, machine: Machine, counts: Counts) -> None:
     known = {name: count for name, count in sorted(counts.items()) if count is not None}
-    impact.count("unreferenced_chunks", Amount(sum(count.chunks for count in known.values()),
-                                               sum(count.size for count in known.values())))
+    impact.count(
+        "unreferenced_chunks",
+        Amount(sum(count.chunks for count in known.values()), sum(count.size for count in known.values())),
+    )
     for name, count in known.items():
         if count.chunks:
             former = f"; {size_text(count.former_size)} of it is from before the restore" * bool(count.former_chunks)
-            impact.lines.append(f"Deletes about {size_text(count.size)} ({counted(count.chunks, 'chunk')}) that no "
-                                f"file refers to from the disk of {name}{former}.")
+            impact.lines.append(
+                f"Deletes about {size_text(count.size)} ({counted(count.chunks, 'chunk')}) that no "
+                f"file refers to from the disk of {name}{former}."
+            )
         else:
             impact.lines.append(f"Deletes no content from the disk of {name}.")
     if names := [name for name, count in known.items() if count.former_chunks]:
-        impact.warnings.append(f"The content from before the restore on {some_of(names)} may belong to files that are "
-                               "newer than the backup, including files under a legal hold or write-once. To keep it, "
-                               "copy the data directory first (docs/recovery/recover-cluster.md).")
+        impact.warnings.append(
+            f"The content from before the restore on {some_of(names)} may belong to files that are "
+            "newer than the backup, including files under a legal hold or write-once. To keep it, "
+            "copy the data directory first (docs/recovery/recover-cluster.md)."
+        )
     if names := [name for name in counts if name not in known]:
-        impact.warnings.append(f"There is no answer from {some_of(names)}. Any content there that no file refers to "
-                               "will be deleted too, even if it is newer than the backup.")
+        impact.warnings.append(
+            f"There is no answer from {some_of(names)}. Any content there that no file refers to "
+            "will be deleted too, even if it is newer than the backup."
+        )
     if names := [name for name, count in known.items() if count.unreadable_indexes]:
-        impact.lines.append(f"The index of a large file cannot be read on {some_of(names)}, so less may be deleted "
-                            "than is shown; see raftmft file list --damaged.")
+        impact.lines.append(
+            f"The index of a large file cannot be read on {some_of(names)}, so less may be deleted "
+            "than is shown; see raftmft file list --damaged."
+        )
     impact.lines.append("A host that joins later with its old disk loses all content that is newer than the backup.")
     if may_delete_former_content(counts) and machine.pause.protects_files():
         impact.lines.append("Two keepers must run this command, because legal holds or write-once periods exist.")

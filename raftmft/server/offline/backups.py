@@ -100,8 +100,16 @@ class Backup:
     def told(self) -> dict[str, Any]:
         """Returns the fields that commands print."""
         table = asdict(self)
-        for name in ("key", "algorithms", "host_public_key", "sealed_host_key", "sealed_vault", "replicas", "term",
-                     "is_encrypted"):
+        for name in (
+            "key",
+            "algorithms",
+            "host_public_key",
+            "sealed_host_key",
+            "sealed_vault",
+            "replicas",
+            "term",
+            "is_encrypted",
+        ):
             del table[name]
         return {**table, "members": list(self.members)}
 
@@ -125,7 +133,7 @@ class _Blocks:
             if block.startswith(packs.MAGIC):  # No zlib stream starts like this.
                 self.packs[blake3(block).digest()] = offset, len(block)
             offset += len(block)
-        self.state = replace(whole, blocks=whole.blocks[:len(whole.blocks) - len(self.packs)])
+        self.state = replace(whole, blocks=whole.blocks[: len(whole.blocks) - len(self.packs)])
 
     def pack(self, chunk_id: bytes) -> bytes:
         offset, size = self.packs[chunk_id]
@@ -168,12 +176,14 @@ def examine(source: BinaryIO, scratch: Path) -> Backup:
     path, snapshot = source.name, _header(source)
     blocks = _Blocks(source, snapshot)
     unpack_to(source, path, blocks.state, str(scratch))
-    return verify_state(path, scratch, Origin(snapshot.root.hex(), snapshot.index, snapshot.term), blocks.packs,
-                        blocks.pack)
+    return verify_state(
+        path, scratch, Origin(snapshot.root.hex(), snapshot.index, snapshot.term), blocks.packs, blocks.pack
+    )
 
 
-def verify_state(path: str, state: Path, origin: Origin, packs_present: Container[bytes],
-                 read_pack: Callable[[bytes], bytes]) -> Backup:
+def verify_state(
+    path: str, state: Path, origin: Origin, packs_present: Container[bytes], read_pack: Callable[[bytes], bytes]
+) -> Backup:
     """Verifies the database in the file `state` and its audit chain. Raises CorruptFile, which names `path`."""
     try:
         with closing(open_reader(str(state))) as reader:
@@ -189,35 +199,67 @@ def _header(source: BinaryIO) -> Snapshot:
         raise CorruptFile(f"{source.name} is not a valid backup: {error}; use another backup") from None
 
 
-def _facts(path: str, snapshot: Origin, reader: sqlite3.Connection, packs_present: Container[bytes],
-           read_pack: Callable[[bytes], bytes]) -> Backup:
+def _facts(
+    path: str,
+    snapshot: Origin,
+    reader: sqlite3.Connection,
+    packs_present: Container[bytes],
+    read_pack: Callable[[bytes], bytes],
+) -> Backup:
     (sound,) = reader.execute("PRAGMA integrity_check(1)").fetchone()
     if sound != "ok":
         raise CorruptFile(f"the database in {path} is damaged ({sound}); use another backup")
     state, audit = State(reader), AuditLog(reader, read_pack)
     settings = StateSettings(state)
     if state.applied > snapshot.index or not settings.is_bootstrapped:
-        raise CorruptFile(f"{path} does not contain a valid cluster (snapshot index {snapshot.index}, state index "
-                          f"{state.applied}); use another backup")
+        raise CorruptFile(
+            f"{path} does not contain a valid cluster (snapshot index {snapshot.index}, state index "
+            f"{state.applied}); use another backup"
+        )
     if settings.level > levels.CURRENT.newest:
         raise ProgramTooOld(levels.too_old(settings.level, levels.CURRENT.newest))
     absent = {pack for pack in audit.packs() if pack.chunk_id not in packs_present}
     if (bad := audit.verify(absent=absent)) is not None:
-        raise CorruptFile(f"{path}: the audit record at index {bad} does not match the preceding records; use another "
-                          "backup")
+        raise CorruptFile(
+            f"{path}: the audit record at index {bad} does not match the preceding records; use another backup"
+        )
     (users,), (files, size) = reader.execute("SELECT count(*) FROM users").fetchone(), Catalog(state, settings).totals()
     (totp_users,) = reader.execute("SELECT count(*) FROM totp WHERE sealed <> x''").fetchone()
     members = tuple(row[0] for row in reader.execute("SELECT name FROM members ORDER BY name"))
     options = Options(state, settings, AuditWriter(state))
-    return Backup(snapshot.root, snapshot.index, snapshot.term, settings.cluster, settings.cluster_id,
-                  state.now_ms, members, users, totp_users, files, size, audit.count, audit.head,
-                  sum(pack.records for pack in absent), settings.replicas,
-                  settings.key, options.get(ALGORITHMS_KEY), options.get(ENCRYPTION_KEY) == ON,
-                  settings.host_public_key, settings.sealed_host_key, settings.sealed_vault)
+    return Backup(
+        snapshot.root,
+        snapshot.index,
+        snapshot.term,
+        settings.cluster,
+        settings.cluster_id,
+        state.now_ms,
+        members,
+        users,
+        totp_users,
+        files,
+        size,
+        audit.count,
+        audit.head,
+        sum(pack.records for pack in absent),
+        settings.replicas,
+        settings.key,
+        options.get(ALGORITHMS_KEY),
+        options.get(ENCRYPTION_KEY) == ON,
+        settings.host_public_key,
+        settings.sealed_host_key,
+        settings.sealed_vault,
+    )
 
 
-def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[RingKey] | None, *,
-            incomplete_audit: bool = False) -> tuple[Backup, Differences]:
+def restore(
+    source: BinaryIO,
+    made: DataDir,
+    settings: Settings,
+    keys: Sequence[RingKey] | None,
+    *,
+    incomplete_audit: bool = False,
+) -> tuple[Backup, Differences]:
     """Restores an open backup as the first member of a new cluster, in a directory that `made.made()` has just created.
 
     The certificate authority, the cluster key and the cluster id are new, so the new cluster is independent of the old
@@ -230,23 +272,36 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
     differences = report.of_file(scratch, settings, has_new_host_key=keys is None)
     discard(str(scratch))
     if backup.audit_missing and not incomplete_audit:
-        raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records; use a complete backup from "
-                          "raftmft backup create, or restore without them with --incomplete-audit")
+        raise ConfigError(
+            f"{source.name} lacks {backup.audit_missing} old audit records; use a complete backup from "
+            "raftmft backup create, or restore without them with --incomplete-audit"
+        )
     blocks = _Blocks(source, _header(source))
     pause = ClusterPause(os.path.abspath(source.name), backup.root[:16], backup.time_ms, backup.index)
 
     def begin(refound: Refound, _: bytes) -> None:
         _store_packs(blocks, made, settings)
         _store_snapshot(source, blocks.state, made, refound.member.id)
-        begin_journal(made, backup.index, backup.term, refound, pause,
-                      [RestoreOrigin(backup.cluster_id, backup.index, differences.remembered(apply=False))])
+        begin_journal(
+            made,
+            backup.index,
+            backup.term,
+            refound,
+            pause,
+            [RestoreOrigin(backup.cluster_id, backup.index, differences.remembered(apply=False))],
+        )
 
     opened = None if keys is None else _opened(source.name, backup, keys)
     return found_cluster(backup, made, settings, opened, begin), differences
 
 
-def found_cluster(backup: Backup, made: DataDir, settings: Settings, opened: tuple[bytes, bytes] | None,
-                  begin: Callable[[Refound, bytes], None]) -> Backup:
+def found_cluster(
+    backup: Backup,
+    made: DataDir,
+    settings: Settings,
+    opened: tuple[bytes, bytes] | None,
+    begin: Callable[[Refound, bytes], None],
+) -> Backup:
     """Creates the keys and the identity of a restored cluster's first member.
 
     `opened` has the backup's cluster key and its SSH host keys, or is None if they are lost. `begin` gets the command
@@ -261,14 +316,49 @@ def found_cluster(backup: Backup, made: DataDir, settings: Settings, opened: tup
         host_public_key, sealed_vault = backup.host_public_key, resealed(key, cluster_key, backup.sealed_vault)
     me, cluster_id, key_name = secrets.token_hex(8), secrets.token_hex(8), name_of(cluster_key)
     issued = issue_member(authority, me)
-    spec = MemberSpec(me, settings.name, settings.advertise, settings.peer_port, settings.gossip_port,
-                      settings.sftp_port, issued.fingerprint)
+    spec = MemberSpec(
+        me,
+        settings.name,
+        settings.advertise,
+        settings.peer_port,
+        settings.gossip_port,
+        settings.sftp_port,
+        issued.fingerprint,
+    )
     sealed = seal(cluster_key, HOST_KEY, host_keys), seal(cluster_key, AUTHORITY_KEY, authority.key)
-    begin(Refound("restore", spec, int(expires_at(issued.certificate).timestamp() * 1000), cluster_id, backup.key,
-                  key_name, *sealed, host_public_key if opened is None else "", sealed_vault), cluster_key)
-    write_member(made, settings, authority.certificate, issued, cluster_key, Seed(
-        backup.cluster, cluster_id, me, (spec,), backup.replicas, host_public_key, sealed[0].hex(), sealed[1].hex(),
-        founder=False), key_name=key_name)
+    begin(
+        Refound(
+            "restore",
+            spec,
+            int(expires_at(issued.certificate).timestamp() * 1000),
+            cluster_id,
+            backup.key,
+            key_name,
+            *sealed,
+            host_public_key if opened is None else "",
+            sealed_vault,
+        ),
+        cluster_key,
+    )
+    write_member(
+        made,
+        settings,
+        authority.certificate,
+        issued,
+        cluster_key,
+        Seed(
+            backup.cluster,
+            cluster_id,
+            me,
+            (spec,),
+            backup.replicas,
+            host_public_key,
+            sealed[0].hex(),
+            sealed[1].hex(),
+            founder=False,
+        ),
+        key_name=key_name,
+    )
     return replace(backup, cluster_id=cluster_id, host_public_key=host_public_key)
 
 
@@ -280,9 +370,11 @@ def _opened(path: str, backup: Backup, keys: Sequence[RingKey]) -> tuple[bytes, 
             return key, unseal(key, HOST_KEY, backup.sealed_host_key)
     except SealBroken:
         pass
-    raise ConfigError(f"the key export does not contain the cluster key {backup.key or '(the first)'}, which encrypts "
-                      f"the secrets in {path}; use an export from the time of the backup, or use --new-host-key "
-                      "(clients will warn about the changed host key)")
+    raise ConfigError(
+        f"the key export does not contain the cluster key {backup.key or '(the first)'}, which encrypts "
+        f"the secrets in {path}; use an export from the time of the backup, or use --new-host-key "
+        "(clients will warn about the changed host key)"
+    )
 
 
 def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:

@@ -39,8 +39,14 @@ class FirstMember:
     settings: Settings
 
 
-def make_cluster(name: str, members: Sequence[FirstMember], *, replicas: int = DEFAULT_REPLICAS,
-                 admin_token: str | None = None, is_cleared: bool = False) -> tuple[str, ...]:
+def make_cluster(
+    name: str,
+    members: Sequence[FirstMember],
+    *,
+    replicas: int = DEFAULT_REPLICAS,
+    admin_token: str | None = None,
+    is_cleared: bool = False,
+) -> tuple[str, ...]:
     """Creates the data directories of a new cluster, and returns the public host keys, Ed25519 first.
 
     Raises ConfigError if a directory is in use. `is_cleared` means that the caller has locked the directories and
@@ -54,22 +60,54 @@ def make_cluster(name: str, members: Sequence[FirstMember], *, replicas: int = D
     issued = {m.settings.name: (secrets.token_hex(8), m) for m in members}
     certificates = {key: issue_member(authority, key) for key, _ in issued.values()}
     specs = tuple(
-        MemberSpec(key, m.settings.name, m.settings.advertise, m.settings.peer_port, m.settings.gossip_port,
-                   m.settings.sftp_port, certificates[key].fingerprint)
-        for key, m in issued.values())
+        MemberSpec(
+            key,
+            m.settings.name,
+            m.settings.advertise,
+            m.settings.peer_port,
+            m.settings.gossip_port,
+            m.settings.sftp_port,
+            certificates[key].fingerprint,
+        )
+        for key, m in issued.values()
+    )
     with ExitStack() as made:
         for key, member in issued.values():
             data_dir = DataDir(member.data_dir)
             if not is_cleared:
                 made.enter_context(data_dir.made())
-            write_member(data_dir, member.settings, authority.certificate, certificates[key], cluster_key, Seed(
-                name, cluster_id, key, specs, replicas, lines[0], sealed_host_keys,
-                seal(cluster_key, AUTHORITY_KEY, authority.key).hex()), admin_token)
+            write_member(
+                data_dir,
+                member.settings,
+                authority.certificate,
+                certificates[key],
+                cluster_key,
+                Seed(
+                    name,
+                    cluster_id,
+                    key,
+                    specs,
+                    replicas,
+                    lines[0],
+                    sealed_host_keys,
+                    seal(cluster_key, AUTHORITY_KEY, authority.key).hex(),
+                ),
+                admin_token,
+            )
     return lines
 
 
-def write_member(data_dir: DataDir, settings: Settings, authority_certificate: bytes, issued: Issued,
-                 cluster_key: bytes, seed: Seed, admin_token: str | None = None, *, key_name: str = FIRST) -> None:
+def write_member(
+    data_dir: DataDir,
+    settings: Settings,
+    authority_certificate: bytes,
+    issued: Issued,
+    cluster_key: bytes,
+    seed: Seed,
+    admin_token: str | None = None,
+    *,
+    key_name: str = FIRST,
+) -> None:
     """Fills a new data directory. The seed comes last, because it marks the directory as a member's. Raises OSError."""
     write_member_files(data_dir.certificates, authority_certificate, issued)
     KeyRing.make(data_dir.cluster_key, cluster_key, key_name)
@@ -80,5 +118,12 @@ def write_member(data_dir: DataDir, settings: Settings, authority_certificate: b
 
 def bootstrap_command(seed: Seed) -> Bootstrap:
     """Returns the command with which the first leader initializes the cluster that the seed describes."""
-    return Bootstrap(seed.cluster, seed.cluster_id, seed.members, seed.host_public_key,
-                     bytes.fromhex(seed.sealed_host_key), bytes.fromhex(seed.sealed_ca_key), seed.replicas)
+    return Bootstrap(
+        seed.cluster,
+        seed.cluster_id,
+        seed.members,
+        seed.host_public_key,
+        bytes.fromhex(seed.sealed_host_key),
+        bytes.fromhex(seed.sealed_ca_key),
+        seed.replicas,
+    )

@@ -18,15 +18,21 @@ def check_replacement(data_dir: DataDir, *, accepts_foreign: bool) -> None:
         if why := mounts.why_unmounted(directory):
             raise ConfigError(f"{directory} {why}; mount the new disk first, or remove that entry")
     if data_dir.chunks.exists() and not os.access(data_dir.chunks, os.R_OK | os.W_OK | os.X_OK):
-        raise ConfigError(f"{data_dir.chunks} is not writable; mount it for writing, and run chown --reference "
-                          f"{data_dir.path} {data_dir.chunks}")
+        raise ConfigError(
+            f"{data_dir.chunks} is not writable; mount it for writing, and run chown --reference "
+            f"{data_dir.path} {data_dir.chunks}"
+        )
     label, record = volumes.read_label(data_dir.content_label), volumes.read_label(data_dir.disk_record)
-    is_own = label is not None and ((label.cluster_id, label.name) == volumes.identity_of(data_dir)
-                                    or (record is not None and record.id == label.id))
+    is_own = label is not None and (
+        (label.cluster_id, label.name) == volumes.identity_of(data_dir)
+        or (record is not None and record.id == label.id)
+    )
     if not is_own and not accepts_foreign and any(data_dir.chunks.glob("*.seg")):
         owner = f"the member {label.name} of the cluster {label.cluster_id}" if label else "an unknown member"
-        raise ConfigError(f"{data_dir.chunks} has content of {owner}, and the node would delete all of it that this "
-                          "cluster does not need; use an empty disk, or give --accept-foreign-content")
+        raise ConfigError(
+            f"{data_dir.chunks} has content of {owner}, and the node would delete all of it that this "
+            "cluster does not need; use an empty disk, or give --accept-foreign-content"
+        )
 
 
 def why_no_copies(data_dir: DataDir) -> str:

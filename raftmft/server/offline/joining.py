@@ -26,8 +26,16 @@ from raftmft.wire.joining import Admitted, JoinRequest
 from raftmft.wire.token import JoinToken
 
 
-def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear: Callable[[], None], *,
-                 replace: bool, first: str | None = None, listening: socket.socket | None = None) -> Admitted:
+def join_cluster(
+    token: JoinToken,
+    settings: Settings,
+    data_dir: DataDir,
+    clear: Callable[[], None],
+    *,
+    replace: bool,
+    first: str | None = None,
+    listening: socket.socket | None = None,
+) -> Admitted:
     """Requests admission and writes the new member's files. Raises as `ask_to_join`.
 
     `clear` empties the directory, and is called only after the admission. The address `first` is tried before those in
@@ -39,9 +47,20 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
     word = secrets.token_bytes(echo.WORD_BYTES) if listening else b""
 
     def request() -> JoinRequest:
-        return JoinRequest(token.secret, settings.name, settings.advertise, settings.peer_port, settings.gossip_port,
-                           settings.sftp_port, public_key_of(key), now_ms(), __version__, levels.CURRENT.newest,
-                           replace, word)
+        return JoinRequest(
+            token.secret,
+            settings.name,
+            settings.advertise,
+            settings.peer_port,
+            settings.gossip_port,
+            settings.sftp_port,
+            public_key_of(key),
+            now_ms(),
+            __version__,
+            levels.CURRENT.newest,
+            replace,
+            word,
+        )
 
     async def ask() -> tuple[Admitted, bytes]:
         async with trio.open_nursery() as nursery:
@@ -59,20 +78,37 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
         if admitted.is_paused and belonged_elsewhere(data_dir, admitted.cluster_id):
             set_aside(data_dir)
         clear()
-        write_member(data_dir, settings, authority, Issued(admitted.certificate, key), admitted.cluster_key,
-                     seed_of(admitted), key_name=admitted.key_name)
+        write_member(
+            data_dir,
+            settings,
+            authority,
+            Issued(admitted.certificate, key),
+            admitted.cluster_key,
+            seed_of(admitted),
+            key_name=admitted.key_name,
+        )
     except (OSError, TypeError, ValueError, KeyError) as error:
-        raise RaftmftError(f"this host was admitted as {settings.name}, but {data_dir.path} could not be written "
-                           f"({getattr(error, 'strerror', None) or error}); fix that, create another token, and "
-                           "join again with --replace") from None
+        raise RaftmftError(
+            f"this host was admitted as {settings.name}, but {data_dir.path} could not be written "
+            f"({getattr(error, 'strerror', None) or error}); fix that, create another token, and "
+            "join again with --replace"
+        ) from None
     return admitted
 
 
 def seed_of(admitted: Admitted) -> Seed:
     """Returns the seed of a newly admitted member."""
-    return Seed(admitted.cluster, admitted.cluster_id, admitted.member, tuple(map(_spec, admitted.members)),
-                admitted.replicas, admitted.host_public_key, admitted.sealed_host_key.hex(),
-                admitted.sealed_ca_key.hex(), founder=False)
+    return Seed(
+        admitted.cluster,
+        admitted.cluster_id,
+        admitted.member,
+        tuple(map(_spec, admitted.members)),
+        admitted.replicas,
+        admitted.host_public_key,
+        admitted.sealed_host_key.hex(),
+        admitted.sealed_ca_key.hex(),
+        founder=False,
+    )
 
 
 def _spec(row: dict[str, Any]) -> MemberSpec:

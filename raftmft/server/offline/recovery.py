@@ -87,15 +87,27 @@ class Stopped:
                 rows = machine.members.list()
                 me = next((row for row in rows if row.id == self.seed.me), None)
                 if me is None:
-                    raise ConfigError(f"the state in {self.data_dir.path} does not list this member: it was removed, "
-                                      "or had not caught up yet; recover another survivor")
+                    raise ConfigError(
+                        f"the state in {self.data_dir.path} does not list this member: it was removed, "
+                        "or had not caught up yet; recover another survivor"
+                    )
                 settings = machine.settings
                 files, size = machine.namespace.all_chunk_totals()
                 return Survivor(
-                    settings.cluster, settings.cluster_id, me, tuple(row for row in rows if row.id != me.id), standing,
-                    len(machine.users.list()), files, size, settings.key, settings.sealed_host_key,
-                    settings.sealed_ca_key, settings.sealed_vault,
-                    machine.audit.packed()[0] - machine.audit.removed.records)
+                    settings.cluster,
+                    settings.cluster_id,
+                    me,
+                    tuple(row for row in rows if row.id != me.id),
+                    standing,
+                    len(machine.users.list()),
+                    files,
+                    size,
+                    settings.key,
+                    settings.sealed_host_key,
+                    settings.sealed_ca_key,
+                    settings.sealed_vault,
+                    machine.audit.packed()[0] - machine.audit.removed.records,
+                )
             finally:
                 machine.close()
         finally:
@@ -110,8 +122,11 @@ class Stopped:
         except PromisesLost as damage:
             if not _copy_if_consistent(self.data_dir.state, path):
                 raise CorruptFile(f"{damage.what}; recover another survivor, or restore a backup") from None
-            log.warning("%s has no usable checkpoint. It passes SQLite's integrity check, but may contain wrong rows "
-                        "after a power failure or disk damage; prefer another survivor", self.data_dir.state)
+            log.warning(
+                "%s has no usable checkpoint. It passes SQLite's integrity check, but may contain wrong rows "
+                "after a power failure or disk damage; prefer another survivor",
+                self.data_dir.state,
+            )
             self.is_state_unverified = True
         else:
             shutil.copyfile(self.data_dir.state, path)
@@ -123,18 +138,22 @@ class Stopped:
         """
         ring, survivor = KeyRing.load(self.data_dir.cluster_key), self.survivor
         key = {**{entry.name: entry.key for entry in exported}, **{entry.name: entry.key for entry in ring.keys()}}.get(
-            survivor.key)
+            survivor.key
+        )
         if key is None:
-            raise ConfigError(f"this member lacks the cluster key {survivor.key or '(the first)'}, because the key was "
-                              "rotated while it was down; provide an export of that key with --key-export, or recover "
-                              "another survivor")
+            raise ConfigError(
+                f"this member lacks the cluster key {survivor.key or '(the first)'}, because the key was "
+                "rotated while it was down; provide an export of that key with --key-export, or recover "
+                "another survivor"
+            )
         try:
             unseal(key, HOST_KEY, survivor.sealed_host_key)
             unseal(key, AUTHORITY_KEY, survivor.sealed_ca_key)
         except SealBroken:
-            raise ConfigError(f"this member's cluster key {survivor.key or '(the first)'} does not decrypt the "
-                              "cluster's secrets; provide a key export with --key-export, or recover another survivor"
-                              ) from None
+            raise ConfigError(
+                f"this member's cluster key {survivor.key or '(the first)'} does not decrypt the "
+                "cluster's secrets; provide a key export with --key-export, or recover another survivor"
+            ) from None
         ring.fetched(survivor.key, key)
 
     def answering(self) -> list[MemberRow]:
@@ -152,20 +171,34 @@ class Stopped:
         survivor, cluster_id = self.survivor, secrets.token_hex(8)
         certificate = self.data_dir.certificates.certificate.read_bytes()
         row = survivor.me
-        spec = MemberSpec(row.id, row.name, row.host, row.peer_port, row.gossip_port, row.sftp_port, row.fingerprint,
-                          row.mode, row.weight)
+        spec = MemberSpec(
+            row.id,
+            row.name,
+            row.host,
+            row.peer_port,
+            row.gossip_port,
+            row.sftp_port,
+            row.fingerprint,
+            row.mode,
+            row.weight,
+        )
         ring, key = KeyRing.load(self.data_dir.cluster_key), secrets.token_bytes(CLUSTER_KEY_SIZE)
         old = ring.present(survivor.key)
         ring.offer(name_of(key), survivor.key, key)
         command = Refound(
-            "recover", spec, int(expires_at(certificate).timestamp() * 1000), cluster_id, survivor.key, name_of(key),
+            "recover",
+            spec,
+            int(expires_at(certificate).timestamp() * 1000),
+            cluster_id,
+            survivor.key,
+            name_of(key),
             seal(key, HOST_KEY, unseal(old, HOST_KEY, survivor.sealed_host_key)),
             seal(key, AUTHORITY_KEY, unseal(old, AUTHORITY_KEY, survivor.sealed_ca_key)),
-            sealed_vault=resealed(old, key, survivor.sealed_vault))
+            sealed_vault=resealed(old, key, survivor.sealed_vault),
+        )
         # The cluster id is written first. From then on, the node has no link to a former member, whatever state it
         # starts from. Since it is not a founder, it has no vote until its log gives it one.
-        self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),
-                                         founder=False))
+        self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,), founder=False))
         offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
         self.raft_log.accept()
         self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.

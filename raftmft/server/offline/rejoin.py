@@ -95,13 +95,23 @@ def write_record(data_dir: DataDir, damage: PromisesLost) -> RejoinRecord | None
     """
     seed, files, spare = data_dir.read_seed(), data_dir.certificates, read_spare(data_dir)
     issued = load_member(files)
-    others = spare.others if spare is not None else tuple(
-        Other(spec.fingerprint, spec.host, spec.peer_port) for spec in seed.members if spec.id != seed.me)
+    others = (
+        spare.others
+        if spare is not None
+        else tuple(Other(spec.fingerprint, spec.host, spec.peer_port) for spec in seed.members if spec.id != seed.me)
+    )
     if not others:
         return None
-    record = RejoinRecord(damage.what, seed.cluster_id, seed.me, files.authority.read_bytes(), issued.certificate,
-                          issued.key,
-                          make_key(), others)
+    record = RejoinRecord(
+        damage.what,
+        seed.cluster_id,
+        seed.me,
+        files.authority.read_bytes(),
+        issued.certificate,
+        issued.key,
+        make_key(),
+        others,
+    )
     *values, _ = astuple(record)
     body = msgpack.packb([*values, [list(astuple(other)) for other in others]])
     write_file(data_dir.rejoin_record, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
@@ -116,10 +126,11 @@ def read_record(data_dir: DataDir) -> RejoinRecord | None:
     try:
         data = data_dir.rejoin_record.read_bytes()
         magic, version, checksum = _HEAD.unpack_from(data)
-        if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(data[_HEAD.size:])):
-            what, cluster_id, member, authority, certificate, key, new_key, others = unpack(data[_HEAD.size:])
-            record = RejoinRecord(what, cluster_id, member, authority, certificate, key, new_key,
-                                  tuple(Other(*other) for other in others))
+        if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(data[_HEAD.size :])):
+            what, cluster_id, member, authority, certificate, key, new_key, others = unpack(data[_HEAD.size :])
+            record = RejoinRecord(
+                what, cluster_id, member, authority, certificate, key, new_key, tuple(Other(*other) for other in others)
+            )
             if not data_dir.seed.exists() or data_dir.certificates.key.read_bytes() != new_key:
                 return record
             _remove_record(data_dir)  # The process was interrupted just before this last step.
@@ -128,8 +139,9 @@ def read_record(data_dir: DataDir) -> RejoinRecord | None:
         return None
     except (struct.error, FrameError, ValueError, TypeError):
         pass
-    log.warning("%s is damaged; it will be rewritten", data_dir.rejoin_record,
-                extra=fields(file=data_dir.rejoin_record))
+    log.warning(
+        "%s is damaged; it will be rewritten", data_dir.rejoin_record, extra=fields(file=data_dir.rejoin_record)
+    )
     return None
 
 
@@ -142,13 +154,23 @@ async def rejoin_cluster(data_dir: DataDir, settings: Settings, record: RejoinRe
     """
     answer, authority = await _ask_all(data_dir, settings, record)
     await trio.to_thread.run_sync(_write_new_member, data_dir, record, answer, authority)
-    log.info("this node has rejoined as member %s, with the same name and content; the damaged files are kept in %s, "
-             "up to its size limit", answer.member, data_dir.damaged, extra=fields(member=answer.member))
+    log.info(
+        "this node has rejoined as member %s, with the same name and content; the damaged files are kept in %s, "
+        "up to its size limit",
+        answer.member,
+        data_dir.damaged,
+        extra=fields(member=answer.member),
+    )
 
 
 async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) -> tuple[Admitted, bytes]:
-    token = JoinToken(record.cluster_id, fingerprint_of_pem(record.authority), bytes(SECRET_BYTES), 0,
-                      tuple(address_text(other.host, other.port) for other in record.others))
+    token = JoinToken(
+        record.cluster_id,
+        fingerprint_of_pem(record.authority),
+        bytes(SECRET_BYTES),
+        0,
+        tuple(address_text(other.host, other.port) for other in record.others),
+    )
     request = partial(_request, record, settings, _proof_keys(data_dir, token), {o.fingerprint for o in record.others})
     logged_at = float("-inf")
     while True:
@@ -169,15 +191,19 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
                 (refusals if status == joining.REFUSED else errors).append(value)
         for refusal in refusals:
             if NOT_LISTED in refusal:
-                raise MemberRemoved(f"{record.what}, and {NOT_LISTED}; add this host again with raftmft join "
-                                    "--replace")
+                raise MemberRemoved(f"{record.what}, and {NOT_LISTED}; add this host again with raftmft join --replace")
         if refusals and not errors:
-            raise RaftmftError(f"{record.what}. The other members refused to readmit this node ({refusals[0]}); add "
-                               "it again with raftmft join --replace")
+            raise RaftmftError(
+                f"{record.what}. The other members refused to readmit this node ({refusals[0]}); add "
+                "it again with raftmft join --replace"
+            )
         if trio.current_time() - logged_at >= LOG_EVERY_S:
             logged_at = trio.current_time()
-            log.warning("the other members cannot readmit this node yet (%s); retrying. If this persists, stop this "
-                        "node and run raftmft join --replace", (errors + refusals)[0])
+            log.warning(
+                "the other members cannot readmit this node yet (%s); retrying. If this persists, stop this "
+                "node and run raftmft join --replace",
+                (errors + refusals)[0],
+            )
         await trio.sleep(PAUSE_S)
 
 
@@ -195,14 +221,30 @@ def _proof_keys(data_dir: DataDir, token: JoinToken) -> list[bytes]:
         return []
 
 
-def _request(record: RejoinRecord, settings: Settings, proof_keys: list[bytes], listed: set[str], leaf: bytes,
-             proved: Callable[[bytes], bool]) -> ReturnRequest:
+def _request(
+    record: RejoinRecord,
+    settings: Settings,
+    proof_keys: list[bytes],
+    listed: set[str],
+    leaf: bytes,
+    proved: Callable[[bytes], bool],
+) -> ReturnRequest:
     asked = fingerprint(leaf)
     if asked not in listed and not any(map(proved, proof_keys)):
         raise RaftmftError("that host cannot prove that it is a current member")
-    bare = ReturnRequest(record.member, record.certificate, public_key_of(record.new_key), asked, settings.advertise,
-                         settings.peer_port, settings.gossip_port, settings.sftp_port, now_ms(), __version__,
-                         levels.CURRENT.newest)
+    bare = ReturnRequest(
+        record.member,
+        record.certificate,
+        public_key_of(record.new_key),
+        asked,
+        settings.advertise,
+        settings.peer_port,
+        settings.gossip_port,
+        settings.sftp_port,
+        now_ms(),
+        __version__,
+        levels.CURRENT.newest,
+    )
     said = joining.return_statement(record.cluster_id, bare)
     return replace(bare, signature=sign(record.key, said), proof=sign(record.new_key, said))
 

@@ -22,8 +22,9 @@ from raftmft.raft.stamped import command_of
 from raftmft.text.display import clipped
 
 
-def begin_journal(made: DataDir, index: int, term: int, refound: Refound, pause: ClusterPause,
-                  further: Sequence[Command] = ()) -> None:
+def begin_journal(
+    made: DataDir, index: int, term: int, refound: Refound, pause: ClusterPause, further: Sequence[Command] = ()
+) -> None:
     """Starts the journal after the snapshot at (index, term). `further` commands are applied after the pause.
 
     The backup may be at any feature level. Raising the level here has the same effects, including those on the defaults

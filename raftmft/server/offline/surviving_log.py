@@ -57,8 +57,10 @@ class SurvivingLog:
         if not Journal.exists(str(self._data_dir.journal)):
             raise PromisesLost(f"{self._data_dir.journal} is lost")
         journal, checkpoint = self._opener.open(), Checkpoint(self._data_dir.checkpoint)
-        if checkpoint.load() and (checkpoint.index > journal.last_index or (
-                checkpoint.index < journal.base_index and not self._opener.reaches(journal.base_index))):
+        if checkpoint.load() and (
+            checkpoint.index > journal.last_index
+            or (checkpoint.index < journal.base_index and not self._opener.reaches(journal.base_index))
+        ):
             journal.close()
             raise PromisesLost(f"{journal.path} does not continue the state at entry {checkpoint.index}")
         return journal
@@ -69,8 +71,10 @@ class SurvivingLog:
         image, highest = Salvage(OsDisk(), str(self._data_dir.journal)).remains(self._opener.saved_index())
         last = image.end[0]
         if not last:
-            raise ConfigError(f"{what}, so this member cannot be recovered; recover another survivor, or restore a "
-                              "backup (raftmft restore)")
+            raise ConfigError(
+                f"{what}, so this member cannot be recovered; recover another survivor, or restore a "
+                "backup (raftmft restore)"
+            )
         lost = f"Entries {last + 1} to at least {highest}" if highest > last else f"Any entries after {last}"
         self._remains, self.loss = image, f"{what}. {lost} are lost"
         shutil.rmtree(self._scratch, ignore_errors=True)
@@ -82,5 +86,11 @@ class SurvivingLog:
     def _store(self) -> closing[SegmentStore]:
         data_dir = self._data_dir
         check_disks(data_dir)
-        return closing(SegmentStore(data_dir.chunks, f"node{time.time_ns():x}", load(data_dir.path).segment_bytes,
-                                    on_lost=Marker(data_dir.repair_mark).reset))
+        return closing(
+            SegmentStore(
+                data_dir.chunks,
+                f"node{time.time_ns():x}",
+                load(data_dir.path).segment_bytes,
+                on_lost=Marker(data_dir.repair_mark).reset,
+            )
+        )

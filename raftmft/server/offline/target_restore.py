@@ -55,15 +55,21 @@ class Prepared:
     differences: Differences
 
 
-def prepare(repository: Repository, made: DataDir, settings: Settings, choice: Choice,
-            progress: Callable[[str], None]) -> Prepared:
+def prepare(
+    repository: Repository, made: DataDir, settings: Settings, choice: Choice, progress: Callable[[str], None]
+) -> Prepared:
     """Chooses and checks a snapshot, and reads its state into a directory that `made.made()` has just created.
 
     The repository must have been unlocked with its passphrase. Raises RaftmftError or OSError.
     """
     check = PackCheck(repository, progress_text(progress), quick=choice.quick)
-    snapshot = select_snapshot(repository, as_of_ms=choice.as_of_ms, snapshot_id=choice.snapshot_id,
-                               incomplete=choice.incomplete, first_good=check.first_good)
+    snapshot = select_snapshot(
+        repository,
+        as_of_ms=choice.as_of_ms,
+        snapshot_id=choice.snapshot_id,
+        incomplete=choice.incomplete,
+        first_good=check.first_good,
+    )
     info, name, state = snapshot.info, f"snapshot {snapshot.id} in {repository}", made.state.parent / "backup.db"
     if info.level > levels.CURRENT.newest:
         raise ProgramTooOld(levels.too_old(info.level, levels.CURRENT.newest))
@@ -89,12 +95,26 @@ def prepare(repository: Repository, made: DataDir, settings: Settings, choice: C
     unexpected = len(absent_packs and absent_packs - lost_ids(repository, snapshot))
     if unexpected and not choice.incomplete:
         refuse(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}", may_accept=True)
-    return Prepared(snapshot, max(missing, unexpected), state, backup, content_bytes,
-                    report.of_snapshot(repository, snapshot, state, settings, progress, choice.compare_with))
+    return Prepared(
+        snapshot,
+        max(missing, unexpected),
+        state,
+        backup,
+        content_bytes,
+        report.of_snapshot(repository, snapshot, state, settings, progress, choice.compare_with),
+    )
 
 
-def restore(repository: Repository, location: Location, prepared: Prepared, made: DataDir, settings: Settings, *,
-            on_demand: bool, apply_revocations: bool) -> Backup:
+def restore(
+    repository: Repository,
+    location: Location,
+    prepared: Prepared,
+    made: DataDir,
+    settings: Settings,
+    *,
+    on_demand: bool,
+    apply_revocations: bool,
+) -> Backup:
     """Makes the prepared directory the first member of a new cluster. For `on_demand`, see RestoreBegin.
 
     Raises RaftmftError or OSError.
@@ -103,29 +123,43 @@ def restore(repository: Repository, location: Location, prepared: Prepared, made
     info, old_key = snapshot.info, cluster_key_of(repository, snapshot)
 
     def begin(refound: Refound, cluster_key: bytes) -> None:
-        sealed = sealed_with(cluster_key, refound.sealed_vault, sealed_source.NAME,
-                             sealed_source.encode(location, repository.keys.for_cluster()))
-        SnapshotFolder(str(made.snapshots)).make(str(state), info.index, info.term,
-                                                 Configuration((refound.member.id,)).encode())
-        source = RestoreBegin(str(location), snapshot.id, info.index, prepared.content_bytes, sealed,
-                              on_demand=on_demand)
+        sealed = sealed_with(
+            cluster_key,
+            refound.sealed_vault,
+            sealed_source.NAME,
+            sealed_source.encode(location, repository.keys.for_cluster()),
+        )
+        SnapshotFolder(str(made.snapshots)).make(
+            str(state), info.index, info.term, Configuration((refound.member.id,)).encode()
+        )
+        source = RestoreBegin(
+            str(location), snapshot.id, info.index, prepared.content_bytes, sealed, on_demand=on_demand
+        )
         origin = RestoreOrigin(info.cluster_id, info.index, differences.remembered(apply_revocations))
-        begin_journal(made, info.index, info.term, refound,
-                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index),
-                      [source, origin, *differences.commands(apply_revocations)])
+        begin_journal(
+            made,
+            info.index,
+            info.term,
+            refound,
+            ClusterPause(str(location), snapshot.id, info.time_ms, info.index),
+            [source, origin, *differences.commands(apply_revocations)],
+        )
 
     try:
-        restored = found_cluster(backup, made, settings, (old_key, unseal(old_key, HOST_KEY, backup.sealed_host_key)),
-                                 begin)
+        restored = found_cluster(
+            backup, made, settings, (old_key, unseal(old_key, HOST_KEY, backup.sealed_host_key)), begin
+        )
     except SealBroken:
-        raise CorruptFile(f"the cluster key in snapshot {snapshot.id} does not decrypt its secrets; choose another "
-                          "snapshot") from None
+        raise CorruptFile(
+            f"the cluster key in snapshot {snapshot.id} does not decrypt its secrets; choose another snapshot"
+        ) from None
     discard(str(state))
     return replace(restored, time_ms=info.time_ms)
 
 
-def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path, made: DataDir,
-              settings: Settings) -> tuple[Backup, int, set[bytes]]:
+def _verified(
+    repository: Repository, snapshot: Snapshot, name: str, state: Path, made: DataDir, settings: Settings
+) -> tuple[Backup, int, set[bytes]]:
     """Stores the audit log's packs, and verifies the state. Returns its summary, content size and unreadable packs."""
     info = snapshot.info
     try:
@@ -139,11 +173,20 @@ def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path
             raise error
 
     with closing(SegmentStore(made.chunks, "restored", settings.segment_bytes)) as store:
-        places = {chunk_id: store.append(chunk_id, data)
-                  for chunk_id, data in repository.read_many(pack_ids, skip_lost)}
-        backup = verify_state(name, state, Origin(snapshot.id, info.index, info.term), places,
-                              lambda chunk_id: store.read(places[chunk_id], chunk_id))
+        places = {
+            chunk_id: store.append(chunk_id, data) for chunk_id, data in repository.read_many(pack_ids, skip_lost)
+        }
+        backup = verify_state(
+            name,
+            state,
+            Origin(snapshot.id, info.index, info.term),
+            places,
+            lambda chunk_id: store.read(places[chunk_id], chunk_id),
+        )
     if (backup.cluster_id, backup.audit_records, backup.audit_head) != (
-            info.cluster_id, info.audit_records, info.audit_head):
+        info.cluster_id,
+        info.audit_records,
+        info.audit_head,
+    ):
         raise CorruptFile(f"the audit log in {name} is not the one that was backed up; choose another snapshot")
     return backup, content_bytes, set(pack_ids) - places.keys()

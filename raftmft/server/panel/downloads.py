@@ -35,13 +35,31 @@ class Downloads:
         """Returns the download routes."""
         return [
             Operation("GET", "/panel/audit.jsonl", "Download the audit log with its hashes", self._chain),
-            Operation("GET", "/panel/audit.csv", "Download audit search results as CSV", self._found,
-                      query=self._api["GET", "/audit/search"].query),
-            Operation("GET", "/panel/export.json", "Download the configuration", self._export, role=ADMIN,
-                      query=self._api["GET", "/export"].query),
-            Operation("GET", "/panel/export.yaml", "Download the configuration as YAML", self._yaml, role=ADMIN,
-                      query=self._api["GET", "/export"].query),
-            Operation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN)]
+            Operation(
+                "GET",
+                "/panel/audit.csv",
+                "Download audit search results as CSV",
+                self._found,
+                query=self._api["GET", "/audit/search"].query,
+            ),
+            Operation(
+                "GET",
+                "/panel/export.json",
+                "Download the configuration",
+                self._export,
+                role=ADMIN,
+                query=self._api["GET", "/export"].query,
+            ),
+            Operation(
+                "GET",
+                "/panel/export.yaml",
+                "Download the configuration as YAML",
+                self._yaml,
+                role=ADMIN,
+                query=self._api["GET", "/export"].query,
+            ),
+            Operation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN),
+        ]
 
     async def _ask(self, call: Call, method: str, path: str, **query: Any) -> Any:
         return await self._api[method, path].handler(replace(call, query={**call.query, **query}))

@@ -22,7 +22,9 @@ def definitions() -> Fields:
     return {
         "fields": {kind: form_of(model) for kind, model in RESOURCES.items()},
         "template": [name for name in User.fields() if name not in NOT_IN_TEMPLATE],
-        "rights": list(rights.WORDS), "presets": {name: rights.words_of(bits) for name, bits in rights.SETS.items()}}
+        "rights": list(rights.WORDS),
+        "presets": {name: rights.words_of(bits) for name, bits in rights.SETS.items()},
+    }
 
 
 def form_of(model: type[Resource]) -> list[Fields]:
@@ -34,9 +36,14 @@ def form_of(model: type[Resource]) -> list[Fields]:
 def _described(name: str, field: FieldInfo) -> Fields:
     shape, word = Shape.of(field), name.replace("_", "-")
     form: Fields = {
-        "name": name, "help": field.description or "", "multiple": shape.kind == "texts", "choices": shape.choices,
-        "control": "choices" if shape.choices else _CONTROLS.get(shape.kind), "required": field.is_required(),
-        "option": f"--{word} {{}}"}
+        "name": name,
+        "help": field.description or "",
+        "multiple": shape.kind == "texts",
+        "choices": shape.choices,
+        "control": "choices" if shape.choices else _CONTROLS.get(shape.kind),
+        "required": field.is_required(),
+        "option": f"--{word} {{}}",
+    }
     if shape.kind == "flag":
         form |= {"option": f"--{word}", "otherwise": f"--no-{word}"}
     for annotation in field.metadata:

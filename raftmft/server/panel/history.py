@@ -39,8 +39,14 @@ class LoadHistory:
     returns whether all members understand these messages.
     """
 
-    def __init__(self, me: str, links: PeerLinks, counts: Callable[[], tuple[int, int, int, int]], url: str,
-                 may_tell: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        me: str,
+        links: PeerLinks,
+        counts: Callable[[], tuple[int, int, int, int]],
+        url: str,
+        may_tell: Callable[[], bool],
+    ) -> None:
         self._me, self._links, self._counts, self._may_tell = me, links, counts, may_tell
         self._heard: dict[str, tuple[float, Values]] = {}
         self._gave_past: set[str] = set()
@@ -66,6 +72,7 @@ class LoadHistory:
 
     async def fetch_past(self) -> None:
         """Fetches the samples from before this node started from other members. Waits for at most ASK_LIMIT_S."""
+
         async def ask(member: str) -> None:
             with suppress(RaftmftError, *NONSENSE):
                 told = await self._links.request(member, PAST, timeout_s=ASK_LIMIT_S)

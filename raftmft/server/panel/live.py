@@ -61,12 +61,23 @@ class Live:
             if row.state == LISTED and row.not_after_ms:
                 ends[row.member] = max(row.not_after_ms, ends.get(row.member, 0))
         return {
-            "status": status_of(node), "here": node.settings.name, "role": person.role, "now_ms": now_ms(),
-            "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._history.panels.get(m.id, ""),
-                                 "certificate_end": iso(ends[m.id]) if m.id in ends else None}
-                        for m in node.view.members()},
+            "status": status_of(node),
+            "here": node.settings.name,
+            "role": person.role,
+            "now_ms": now_ms(),
+            "members": {
+                m.name: {
+                    "id": m.id,
+                    "weight": m.weight,
+                    "panel": self._history.panels.get(m.id, ""),
+                    "certificate_end": iso(ends[m.id]) if m.id in ends else None,
+                }
+                for m in node.view.members()
+            },
             **of_features,
-            "is_first": after is None, "samples": [one for one in self._history.samples if one[0] > (after or 0)]}
+            "is_first": after is None,
+            "samples": [one for one in self._history.samples if one[0] > (after or 0)],
+        }
 
 
 class _Events(AsyncIterator[str]):

@@ -30,8 +30,16 @@ class Names:
 
     def operations(self) -> list[Operation]:
         """Returns the route."""
-        return [Operation("GET", "/panel/names", "Search names", self._search, managers=True, query=(
-            Field("of", "text", "", required=True, choices=KINDS), Field("contains", "text", "")))]
+        return [
+            Operation(
+                "GET",
+                "/panel/names",
+                "Search names",
+                self._search,
+                managers=True,
+                query=(Field("of", "text", "", required=True, choices=KINDS), Field("contains", "text", "")),
+            )
+        ]
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -40,9 +48,15 @@ class Names:
         if kind in ("managers", "keepers") and call.caller.role == ADMIN and part is None:
             names = matching(self._administrators(MANAGER if kind == "managers" else ADMIN), text)
         else:
-            names = await read_view(self._state.machine.path, lambda view: list(islice(
-                _of_all(view.catalog, kind, text) if part is None else _of_manager(view, kind, text, part),
-                MAX_NAMES + 1)))
+            names = await read_view(
+                self._state.machine.path,
+                lambda view: list(
+                    islice(
+                        _of_all(view.catalog, kind, text) if part is None else _of_manager(view, kind, text, part),
+                        MAX_NAMES + 1,
+                    )
+                ),
+            )
         return {"names": names[:MAX_NAMES], "more": len(names) > MAX_NAMES}
 
     def _administrators(self, role: str) -> Iterator[str]:
@@ -62,8 +76,14 @@ def _of_all(catalog: Catalog, kind: str, text: str) -> Iterable[str]:
             folders = (f"/:{one}" for one in matching(catalog.names(FOLDER), name.removeprefix(":")))
             return chain(folders, (f"/{one}" for one in _users(catalog, name)) if kind == "places" else ())
         case "managers":  # Only an admin may list accounts and tokens. Others get those that groups already name.
-            return matching((manager for group in catalog.names(GROUP)
-                              for manager in catalog.terms(GROUP, group).get("managers", ())), text)
+            return matching(
+                (
+                    manager
+                    for group in catalog.names(GROUP)
+                    for manager in catalog.terms(GROUP, group).get("managers", ())
+                ),
+                text,
+            )
     return ()
 
 
@@ -76,13 +96,21 @@ def _of_manager(view: StateView, kind: str, text: str, part: set[str]) -> Iterab
 
 
 def _users(catalog: Catalog, text: str) -> list[str]:
-    return [name for name, in catalog.rows(
-        "SELECT name FROM users WHERE instr(lower(name), lower(?1)) "
-        "ORDER BY instr(lower(name), lower(?1)) > 1, name LIMIT ?2", text, MAX_NAMES + 1)]
+    return [
+        name
+        for (name,) in catalog.rows(
+            "SELECT name FROM users WHERE instr(lower(name), lower(?1)) "
+            "ORDER BY instr(lower(name), lower(?1)) > 1, name LIMIT ?2",
+            text,
+            MAX_NAMES + 1,
+        )
+    ]
 
 
 def matching(names: Iterable[str], text: str) -> list[str]:
     """Returns the names that contain the text, those that begin with it first."""
     text = text.casefold()
-    return sorted({name for name in names if text in name.casefold()},
-                  key=lambda name: (not name.casefold().startswith(text), name))
+    return sorted(
+        {name for name in names if text in name.casefold()},
+        key=lambda name: (not name.casefold().startswith(text), name),
+    )

@@ -36,8 +36,17 @@ log = logging.getLogger(__name__)
 class Oidc:
     """The routes of single sign-on. `url` is the admin_url setting, to which the provider returns the browser."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, cluster_key: Callable[[], bytes],
-                 tickets: Tickets, attempts: Attempts, url: str, proxy: OptionalProxy) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        vault: Vault,
+        cluster_key: Callable[[], bytes],
+        tickets: Tickets,
+        attempts: Attempts,
+        url: str,
+        proxy: OptionalProxy,
+    ) -> None:
         self._state, self._epoch = state, epoch
         self._flow = Flow(vault, cluster_key, CLIENT_SECRET, "oidc sign-in", proxy)
         self._tickets, self._attempts, self._url = tickets, attempts, url
@@ -57,8 +66,9 @@ class Oidc:
             provider = await self._provider()
             url, sealed = await self._flow.begin(provider, self._origin(call.request).rstrip("/") + CALLBACK)
         response = JSONResponse({"url": url})
-        response.set_cookie(self._cookie, sealed, OIDC_LIMIT_S, secure=self._tickets.is_secure, httponly=True,
-                            samesite="lax")
+        response.set_cookie(
+            self._cookie, sealed, OIDC_LIMIT_S, secure=self._tickets.is_secure, httponly=True, samesite="lax"
+        )
         return response
 
     def _origin(self, request: Request) -> str:
@@ -91,7 +101,8 @@ class Oidc:
             raise no_role(claims, provider)
         return await self._tickets.begin(
             lambda ticket: AdminVouched(provider.since, str(claims["sub"]), name, role, ticket, address),
-            RedirectResponse("/#/transfers", 303))
+            RedirectResponse("/#/transfers", 303),
+        )
 
     async def _provider(self) -> Provider:
         await self._epoch.barrier()

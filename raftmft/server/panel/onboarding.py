@@ -49,20 +49,41 @@ class Onboarding:
     def operations(self) -> list[Operation]:
         """Returns the routes."""
         return [
-            Operation("GET", "/panel/onboard", "Get what the forms need to know", self._policy, role=OPERATOR,
-                      managers=True),
-            Operation("POST", "/panel/onboard", "Onboard a partner", self._onboard, role=OPERATOR, managers=True, body=(
-                Field("name", "text", ""), Field("password", "text", "", most=MAX_PASSWORD_BYTES),
-                Field("person", "flag", "the user will be invited to the web client; the name defaults to the address"),
-                Field("user", "object", "the user's fields, with its grants"),
-                Field("folders", "object", "the fields of each new shared folder, by name"),
-                Field("check", "text", "change nothing, and check only the given values, or the whole change",
-                      choices=("values", "all"))))]
+            Operation(
+                "GET", "/panel/onboard", "Get what the forms need to know", self._policy, role=OPERATOR, managers=True
+            ),
+            Operation(
+                "POST",
+                "/panel/onboard",
+                "Onboard a partner",
+                self._onboard,
+                role=OPERATOR,
+                managers=True,
+                body=(
+                    Field("name", "text", ""),
+                    Field("password", "text", "", most=MAX_PASSWORD_BYTES),
+                    Field(
+                        "person", "flag", "the user will be invited to the web client; the name defaults to the address"
+                    ),
+                    Field("user", "object", "the user's fields, with its grants"),
+                    Field("folders", "object", "the fields of each new shared folder, by name"),
+                    Field(
+                        "check",
+                        "text",
+                        "change nothing, and check only the given values, or the whole change",
+                        choices=("values", "all"),
+                    ),
+                ),
+            ),
+        ]
 
     async def _policy(self, _: Call) -> Any:
         machine = self._state.machine
-        return {"min_password_length": machine.options.get(LENGTH_KEY), "web_problem": await self._web_problem(),
-                "can_mail": not machine.password_tokens.mail_problem()}
+        return {
+            "min_password_length": machine.options.get(LENGTH_KEY),
+            "web_problem": await self._web_problem(),
+            "can_mail": not machine.password_tokens.mail_problem(),
+        }
 
     async def _web_problem(self) -> str:
         """Returns why nobody can be invited, or ""."""
@@ -87,11 +108,17 @@ class Onboarding:
         elif check is None:
             if password:
                 user.fields["password_hash"] = await trio.to_thread.run_sync(
-                    hash_password, password, limiter=self._hashing)
+                    hash_password, password, limiter=self._hashing
+                )
             await arrange(self._epoch, [*folders, user], call.actor)
-        return {"name": user.name, "folders": [folder.name for folder in folders],
-                "keys": [parse_key_line(line)[1] for line in user.fields.get("keys", ())],
-                "groups": user.fields.get("groups", []), "grants": user.fields.get("grants", []), **reach}
+        return {
+            "name": user.name,
+            "folders": [folder.name for folder in folders],
+            "keys": [parse_key_line(line)[1] for line in user.fields.get("keys", ())],
+            "groups": user.fields.get("groups", []),
+            "grants": user.fields.get("grants", []),
+            **reach,
+        }
 
     async def _reach(self, user: Fields, call: Call) -> Fields:
         """Returns the `protocols` that the user can log in with, and `warnings`. Raises BadRequest if there is none."""
@@ -101,14 +128,18 @@ class Onboarding:
         if user.get("expires") and moment_ms(user["expires"]) <= now_ms():
             raise BadRequest("the account would already have expired; choose a later time")
         if is_person and (reason := restriction(machine, user, HTTPS)):
-            raise BadRequest(f"this person would be unable to sign in, because {reason}; choose other groups, or "
-                             "add https to the group's protocols")
+            raise BadRequest(
+                f"this person would be unable to sign in, because {reason}; choose other groups, or "
+                "add https to the group's protocols"
+            )
         has_only_keys = user.get("keys") and not call.body.get("password") and not is_person
         obstacles = {}
         for protocol in PROTOCOLS:
-            obstacles[protocol] = (restriction(machine, user, protocol)
-                                   or ("" if await self._is_served(protocol) else closed_port(protocol))
-                                   or ("it needs a password" if has_only_keys and protocol != SFTP else ""))
+            obstacles[protocol] = (
+                restriction(machine, user, protocol)
+                or ("" if await self._is_served(protocol) else closed_port(protocol))
+                or ("it needs a password" if has_only_keys and protocol != SFTP else "")
+            )
         if all(obstacles.values()):
             reasons = "; ".join(f"{protocol}: {reason}" for protocol, reason in obstacles.items())
             raise BadRequest(f"this user would be unable to log in ({reasons}); change the login, protocols or groups")
@@ -122,8 +153,11 @@ class Onboarding:
             warnings = [f"{requirement} before the first login"]
         is_expected = {protocol: protocol in user.get("protocols", "") for protocol in PROTOCOLS}
         is_expected[HTTPS] |= bool(call.body.get("password") or user.get(EMAIL))
-        warnings += [f"this user cannot use {_NAMES[protocol]}, because {reason}"
-                     for protocol, reason in obstacles.items() if reason and is_expected[protocol]]
+        warnings += [
+            f"this user cannot use {_NAMES[protocol]}, because {reason}"
+            for protocol, reason in obstacles.items()
+            if reason and is_expected[protocol]
+        ]
         return {"protocols": [protocol for protocol, reason in obstacles.items() if not reason], "warnings": warnings}
 
     def _changes(self, call: Call) -> tuple[list[Change], Change]:
@@ -134,8 +168,10 @@ class Onboarding:
         if part is not None and (new_folders or "grants" in given):
             raise Rejected(Code.PERMISSION, "granting folders needs the role operator; give the user a group instead")
         if given.keys() - _FIELDS or len(new_folders) > MAX_NEW_FOLDERS:
-            raise ValueError(f"give at most {MAX_NEW_FOLDERS} new folders, and only these fields of the user: "
-                             f"{', '.join(sorted(_FIELDS))}")
+            raise ValueError(
+                f"give at most {MAX_NEW_FOLDERS} new folders, and only these fields of the user: "
+                f"{', '.join(sorted(_FIELDS))}"
+            )
         if part is not None and len(part) == 1 and not given.get("groups"):
             given = given | {"groups": list(part)}
         folders = []
@@ -155,10 +191,14 @@ class Onboarding:
         machine = self._state.machine
         others = filter(None, [machine.catalog.user_for_sign_in(address), *machine.catalog.users_with_email(address)])
         # Only one user can sign in with an address. A program may have it as its contact, since a name wins over that.
-        if any(given or name.lower() == address.lower() or machine.profiles.allows_protocol(name, HTTPS)
-               for name in others):
-            raise Rejected(Code.EXISTS, f"a user with the address {address} already exists; invite them from the page "
-                                        "Users, or enter another address")
+        if any(
+            given or name.lower() == address.lower() or machine.profiles.allows_protocol(name, HTTPS) for name in others
+        ):
+            raise Rejected(
+                Code.EXISTS,
+                f"a user with the address {address} already exists; invite them from the page "
+                "Users, or enter another address",
+            )
         if not given and user_name_problem(address):
             raise ValueError("this address cannot be a user name; enter one under Advanced settings")
         return given or address.lower()

@@ -40,22 +40,38 @@ WRONG = "incorrect name, password or one-time code; each code can be used only o
 class Passwords:
     """The routes for password sign-in and invitations. Only one password is hashed at a time."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, tokens: Tokens, tickets: Tickets,
-                 attempts: Attempts) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, vault: Vault, tokens: Tokens, tickets: Tickets, attempts: Attempts
+    ) -> None:
         self._state, self._epoch, self._vault = state, epoch, vault
         self._tokens, self._tickets, self._attempts = tokens, tickets, attempts
         self._hashing = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
         """Returns the sign-in and invitation routes."""
-        name, password, code, token, seed = (Field(name, "text", "", required=True, most=MAX_PASSWORD_BYTES // 4)
-                                             for name in ("name", "password", "code", "token", "seed"))
+        name, password, code, token, seed = (
+            Field(name, "text", "", required=True, most=MAX_PASSWORD_BYTES // 4)
+            for name in ("name", "password", "code", "token", "seed")
+        )
         return [
             Operation("POST", "/panel/sign-in", "Sign in", self._sign_in, role=ANYBODY, body=(name, password, code)),
-            Operation("POST", "/panel/invitation", "Get the invited name and a TOTP secret", self._offer, role=ANYBODY,
-                      body=(token,)),
-            Operation("PUT", "/panel/invitation", "Accept an invitation", self._accept, role=ANYBODY,
-                      body=(token, password, seed, code))]
+            Operation(
+                "POST",
+                "/panel/invitation",
+                "Get the invited name and a TOTP secret",
+                self._offer,
+                role=ANYBODY,
+                body=(token,),
+            ),
+            Operation(
+                "PUT",
+                "/panel/invitation",
+                "Accept an invitation",
+                self._accept,
+                role=ANYBODY,
+                body=(token, password, seed, code),
+            ),
+        ]
 
     async def _sign_in(self, call: Call) -> Any:
         name = composed(call.body["name"].strip())
@@ -66,7 +82,8 @@ class Passwords:
                 row = await self._proven(name, call.body["password"])
                 step = await self._step(row, self._seed(row), call.body["code"])
                 return await self._tickets.begin(
-                    lambda ticket: AdminSignIn(name, row.credential, step, ticket, address), JSONResponse({}))
+                    lambda ticket: AdminSignIn(name, row.credential, step, ticket, address), JSONResponse({})
+                )
         except Rejected as refusal:
             raise (refusal if refusal.code == TOO_OFTEN else Rejected(Code.PERMISSION, WRONG)) from None
 
@@ -94,8 +111,11 @@ class Passwords:
 
     async def _invited(self, call: Call) -> AdminRow:
         machine = self._state.machine
-        row = machine.admins.invited(await self._tokens.confirmed(
-            call.body["token"].encode(), machine.admins.invited, machine.settings.cluster_id))
+        row = machine.admins.invited(
+            await self._tokens.confirmed(
+                call.body["token"].encode(), machine.admins.invited, machine.settings.cluster_id
+            )
+        )
         if row is None or row.invited_until_ms <= now_ms():
             raise Rejected(Code.PERMISSION, "this link was already used or has expired; run raftmft admin invite")
         return row
@@ -118,4 +138,5 @@ class Passwords:
             sealed = await self._vault.seal(actor_of(row.name), seed)
             return await self._tickets.begin(
                 lambda ticket: AdminSignIn(row.name, row.credential, step, ticket, address, stored, sealed),
-                JSONResponse({}))
+                JSONResponse({}),
+            )

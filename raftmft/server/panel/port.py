@@ -43,23 +43,48 @@ class AdminPort:
         tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
         all_on_one_host = is_private_way(f"http://{address_text(node.settings.advertise, 80)}")
         self._history = LoadHistory(
-            node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
-            url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= ADMIN_PANEL)
+            node.seed.me,
+            node.links,
+            lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
+            url if tickets.is_secure or all_on_one_host else "",
+            lambda: state.machine.settings.level >= ADMIN_PANEL,
+        )
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
         attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
-        oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url,
-                    optional_proxy(node.settings))
+        oidc = Oidc(
+            state,
+            epoch,
+            node.vault,
+            node.keys.present,
+            tickets,
+            at_provider,
+            node.settings.admin_url,
+            optional_proxy(node.settings),
+        )
         api, open_routes = admin_api(node, faults)
         self._operations = [
-            *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
+            *api,
+            *oidc.operations(),
+            *Downloads(api).operations(),
+            *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
-            *Names(state, epoch).operations(), *Onboarding(state, epoch, node.ports.is_served).operations(),
-            *Uploads(state, epoch).operations(), *Search(state, epoch).operations(),
+            *Names(state, epoch).operations(),
+            *Onboarding(state, epoch, node.ports.is_served).operations(),
+            *Uploads(state, epoch).operations(),
+            *Search(state, epoch).operations(),
             Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
             Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
-            Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(
-                Field("kind", "text", "", required=True, choices=("size", "duration")),
-                Field("text", "text", "", required=True))),
+            Operation(
+                "GET",
+                "/panel/amount",
+                "Parse a size or duration",
+                _amount,
+                role=MANAGER,
+                query=(
+                    Field("kind", "text", "", required=True, choices=("size", "duration")),
+                    Field("text", "text", "", required=True),
+                ),
+            ),
         ]
         self._open_routes = [*open_routes, *oidc.open_routes()]
 
@@ -76,8 +101,13 @@ class AdminPort:
 
     async def _me(self, call: Call) -> Any:
         node, person = self._node, self._tickets.find(call.caller.ticket)
-        return {"name": person and person.name, "role": person and person.role, "cluster": node.seed.cluster,
-                "has_provider": node.state.machine.admins.provider() is not None, "has_quorum": node.view.has_quorum()}
+        return {
+            "name": person and person.name,
+            "role": person and person.role,
+            "cluster": node.seed.cluster,
+            "has_provider": node.state.machine.admins.provider() is not None,
+            "has_quorum": node.view.has_quorum(),
+        }
 
     async def _sign_out(self, call: Call) -> Any:
         return await self._tickets.end(call.caller, JSONResponse({}))

@@ -34,10 +34,14 @@ MAX_SCANNED_ENTRIES = 200_000
 MAX_LOCATED_ENTRIES = 100
 """The number of matching entries whose paths are looked up."""
 MAX_TEXT_CHARS = 1024
-_TABLES = {"rule": ("rules", AUTOMATION, OPERATOR), "job": ("pull_jobs", PULL_JOBS, VIEWER),
-           "connection": ("connections", PULL_JOBS, OPERATOR), "expectation": ("expectations", EXPECTED_FILES, VIEWER),
-           "as2-partner": ("as2_partners", RELEASE_0_5, OPERATOR),
-           "as2-identity": ("as2_identities", RELEASE_0_5, OPERATOR)}
+_TABLES = {
+    "rule": ("rules", AUTOMATION, OPERATOR),
+    "job": ("pull_jobs", PULL_JOBS, VIEWER),
+    "connection": ("connections", PULL_JOBS, OPERATOR),
+    "expectation": ("expectations", EXPECTED_FILES, VIEWER),
+    "as2-partner": ("as2_partners", RELEASE_0_5, OPERATOR),
+    "as2-identity": ("as2_identities", RELEASE_0_5, OPERATOR),
+}
 """For each kind: its table, the feature level of the table, and the role that may list it."""
 _ENTRY_KINDS = {FILE: "file", DIRECTORY: "dir"}
 
@@ -59,8 +63,16 @@ class Search:
 
     def operations(self) -> list[Operation]:
         """Returns the route."""
-        return [Operation("GET", "/panel/search", "Search users, files and configuration", self._search, managers=True,
-                          query=(Field("text", "text", "", required=True),))]
+        return [
+            Operation(
+                "GET",
+                "/panel/search",
+                "Search users, files and configuration",
+                self._search,
+                managers=True,
+                query=(Field("text", "text", "", required=True),),
+            )
+        ]
 
     async def _search(self, call: Call) -> Any:
         text = call.query["text"].strip()
@@ -82,14 +94,26 @@ def _search(view: StateView, text: str, role: str, part: set[str] | None) -> dic
         for kind, (table, level, needed) in _TABLES.items():
             if ROLES.index(role) >= ROLES.index(needed):
                 # The names of built-in rules begin with a colon.
-                names[kind] = [one for one, in view.rows(f"SELECT name FROM {table} WHERE name NOT LIKE ':%' AND "
-                                                         "instr(lower(name), lower(?))", name, level=level)]
+                names[kind] = [
+                    one
+                    for (one,) in view.rows(
+                        f"SELECT name FROM {table} WHERE name NOT LIKE ':%' AND instr(lower(name), lower(?))",
+                        name,
+                        level=level,
+                    )
+                ]
         files, skips_files = _by_path(view, text) if "/" in text else _by_name(view, text)
-    sources = [_users(view, name, part), files,
-               *([Hit(kind, one) for one in matching(each, name)[:MAX_HITS + 1]] for kind, each in names.items())]
+    sources = [
+        _users(view, name, part),
+        files,
+        *([Hit(kind, one) for one in matching(each, name)[: MAX_HITS + 1]] for kind, each in names.items()),
+    ]
     found = [list(islice(source, MAX_HITS + 1)) for source in sources]
-    return {"hits": [hit._asdict() for hits in found for hit in hits[:MAX_HITS]],
-            "more": any(len(hits) > MAX_HITS for hits in found), "skips_files": skips_files}
+    return {
+        "hits": [hit._asdict() for hits in found for hit in hits[:MAX_HITS]],
+        "more": any(len(hits) > MAX_HITS for hits in found),
+        "skips_files": skips_files,
+    }
 
 
 def _users(view: StateView, text: str, part: set[str] | None) -> Iterator[Hit]:
@@ -114,7 +138,8 @@ def _by_name(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
     rows = _entries(view, "INDEXED BY dentries_by_inode WHERE inode > ?", [skipped[0][0] if skipped else 0], text)
     located = ((kind, view.fs.browser.location(parent, name)) for parent, name, kind in rows)
     return (Hit(_ENTRY_KINDS[kind], path) for kind, path in located if path), (
-        bool(skipped) or len(rows) == MAX_LOCATED_ENTRIES)
+        bool(skipped) or len(rows) == MAX_LOCATED_ENTRIES
+    )
 
 
 def _by_path(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
@@ -135,18 +160,30 @@ def _by_path(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
     is_large = bool(view.rows(beyond, directory.inode, b"", MAX_SCANNED_ENTRIES))
     first = wanted if is_large else b""
     end = view.rows(beyond, directory.inode, first, MAX_SCANNED_ENTRIES) if is_large else []
-    rows = _entries(view, "WHERE parent = ? AND name >= ?" + " AND name < ?" * len(end),
-                    [directory.inode, first, *(name for name, in end)], wanted.decode(errors="surrogateescape"))
+    rows = _entries(
+        view,
+        "WHERE parent = ? AND name >= ?" + " AND name < ?" * len(end),
+        [directory.inode, first, *(name for (name,) in end)],
+        wanted.decode(errors="surrogateescape"),
+    )
     return [Hit(_ENTRY_KINDS[kind], tree + path_text((*names, name))) for _, name, kind in rows], is_large
 
 
 def _entries(view: StateView, scope: str, values: list[Any], text: str) -> list[tuple[int, bytes, int]]:
     """Returns (parent, name, kind) of the entries that contain the text: exact matches first, and then the newest."""
     # SQLite ignores case only in ASCII, and macOS sends decomposed names.
-    spellings = {unicodedata.normalize(form, one).encode(errors="surrogateescape").lower()
-                 for one in (text, text.lower(), text.upper(), text.title()) for form in ("NFC", "NFD")}
+    spellings = {
+        unicodedata.normalize(form, one).encode(errors="surrogateescape").lower()
+        for one in (text, text.lower(), text.upper(), text.title())
+        for form in ("NFC", "NFD")
+    }
     contains = " OR ".join(["instr(CAST(lower(name) AS BLOB), ?)"] * len(spellings))
-    rows = view.rows("SELECT parent, name, (SELECT kind FROM inodes WHERE id = inode) FROM (SELECT parent, name, "
-                     f"inode FROM dentries {scope} AND ({contains}) ORDER BY length(name) > ?, inode DESC LIMIT ?)",
-                     *values, *spellings, max(map(len, spellings)), MAX_LOCATED_ENTRIES)
+    rows = view.rows(
+        "SELECT parent, name, (SELECT kind FROM inodes WHERE id = inode) FROM (SELECT parent, name, "
+        f"inode FROM dentries {scope} AND ({contains}) ORDER BY length(name) > ?, inode DESC LIMIT ?)",
+        *values,
+        *spellings,
+        max(map(len, spellings)),
+        MAX_LOCATED_ENTRIES,
+    )
     return [row for row in rows if row[2] in _ENTRY_KINDS]

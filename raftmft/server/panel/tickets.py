@@ -61,13 +61,13 @@ class Tickets:
         secret, ticket = make_secret(self._cluster_id)
         outcome = await self._epoch.execute(command(ticket))
         value_of(outcome)
-        response.set_cookie(self.cookie, render(outcome.index, secret), secure=self.is_secure, httponly=True,
-                            samesite="strict")
+        response.set_cookie(
+            self.cookie, render(outcome.index, secret), secure=self.is_secure, httponly=True, samesite="strict"
+        )
         return response
 
     async def end(self, caller: Caller, response: Response) -> Response:
-        """Signs out and deletes the cookie. If the sign-out cannot be committed, the sign-in expires when it is idle.
-        """
+        """Signs out and deletes the cookie. If the sign-out cannot be committed, the sign-in expires when it is idle."""
         with suppress(RaftmftError):
             await self._epoch.execute(AdminSignOut(caller.ticket))
         response.delete_cookie(self.cookie, secure=self.is_secure, httponly=True, samesite="strict")

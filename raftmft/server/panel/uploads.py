@@ -48,14 +48,32 @@ class Uploads:
     def operations(self) -> list[Operation]:
         """Returns the routes."""
         return [
-            Operation("POST", "/panel/document", "Convert a configuration file to JSON", self._document, role=OPERATOR,
-                      most_bytes=2 * MAX_FILE_BYTES,
-                      body=(Field("text", "text", "YAML or JSON", required=True, most=MAX_FILE_BYTES),)),
-            Operation("POST", "/panel/import", "Import users from a file", self._import, role=OPERATOR,
-                      most_bytes=MAX_IMPORT_BYTES * 3 // 2, body=(
-                          Field("file", "object", "its name, and its data in base64", required=True),
-                          Field("ignore", "texts", ""), Field("encoding", "text", "", most=64),
-                          Field("no_passwords", "flag", ""), Field("dry_run", "flag", ""), *CHOICES))]
+            Operation(
+                "POST",
+                "/panel/document",
+                "Convert a configuration file to JSON",
+                self._document,
+                role=OPERATOR,
+                most_bytes=2 * MAX_FILE_BYTES,
+                body=(Field("text", "text", "YAML or JSON", required=True, most=MAX_FILE_BYTES),),
+            ),
+            Operation(
+                "POST",
+                "/panel/import",
+                "Import users from a file",
+                self._import,
+                role=OPERATOR,
+                most_bytes=MAX_IMPORT_BYTES * 3 // 2,
+                body=(
+                    Field("file", "object", "its name, and its data in base64", required=True),
+                    Field("ignore", "texts", ""),
+                    Field("encoding", "text", "", most=64),
+                    Field("no_passwords", "flag", ""),
+                    Field("dry_run", "flag", ""),
+                    *CHOICES,
+                ),
+            ),
+        ]
 
     async def _document(self, call: Call) -> Response:
         def convert() -> str:
@@ -73,8 +91,9 @@ class Uploads:
         except ConfigError as error:  # unlike other errors, this one has a line for each mistake in the file
             return JSONResponse({"error": str(error).encode(errors="replace").decode(), "code": Code.INVALID}, 400)
         if sum(bool(account.password) for account in found.users.values()) > MAX_PASSWORDS:
-            raise BadRequest(f"the file has more than {MAX_PASSWORDS} plaintext passwords; split it, or use raftmft "
-                             "user import")
+            raise BadRequest(
+                f"the file has more than {MAX_PASSWORDS} plaintext passwords; split it, or use raftmft user import"
+            )
         for account in plain:
             await self._in_thread(hash_password_of, account)
         return await self._imports.run(call, found)

@@ -39,8 +39,14 @@ class Answers:
     links.
     """
 
-    def __init__(self, namespace: Namespace, uploads: Uploads, pending: PendingFiles, tombstones: Tombstones,
-                 principal_of: Callable[[int], Principal] | None = None) -> None:
+    def __init__(
+        self,
+        namespace: Namespace,
+        uploads: Uploads,
+        pending: PendingFiles,
+        tombstones: Tombstones,
+        principal_of: Callable[[int], Principal] | None = None,
+    ) -> None:
         self._principal_of = principal_of
         self._namespace, self._uploads, self._pending, self._tombstones = namespace, uploads, pending, tombstones
         self._facts = SenderFacts(namespace, uploads, tombstones)
@@ -74,33 +80,49 @@ class Answers:
         limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
         try:
             who = self._principal_of(request.session) if self._principal_of else None
-            rows = (self._namespace.visitors.rows(who, path, after, limit + 1) if who and who.is_visitor
-                    else self._namespace.rows(user, path, after, limit + 1))
+            rows = (
+                self._namespace.visitors.rows(who, path, after, limit + 1)
+                if who and who.is_visitor
+                else self._namespace.rows(user, path, after, limit + 1)
+            )
         except Refuse as refusal:
             return refusal.rejection
         if isinstance(rows, Rejection):
             return rows
-        rows = self._facts.listing(user, request.session, path, rows, after=after or b"", limit=limit + 1,
-                                   now_ms=now_ms)
+        rows = self._facts.listing(
+            user, request.session, path, rows, after=after or b"", limit=limit + 1, now_ms=now_ms
+        )
         dots = self._namespace.dots(user, path) if after is None else []
         if isinstance(dots, Rejection):
             return dots
         own = self._uploads.seen_in(user, request.session, path) if request.own else []
-        return names.Page([*map(_row_of, dots), *rows[:limit]], len(rows) > limit,
-                          [(name, upload) for name, upload in own])
+        return names.Page(
+            [*map(_row_of, dots), *rows[:limit]], len(rows) > limit, [(name, upload) for name, upload in own]
+        )
 
 
-def opened(number: int, value: dict[str, Any], content: Manifest, places: list[Place | None],
-           digests: dict[str, str]) -> reads.Opened:
+def opened(
+    number: int, value: dict[str, Any], content: Manifest, places: list[Place | None], digests: dict[str, str]
+) -> reads.Opened:
     """Returns the reply to an open. `value` has the format of OpenRead's value."""
-    return reads.Opened(number, value["file"], value["version"], entry_of(value["attrs"]), content, places,
-                        value["digest"], digests, bool(value.get("checksum_only")))
+    return reads.Opened(
+        number,
+        value["file"],
+        value["version"],
+        entry_of(value["attrs"]),
+        content,
+        places,
+        value["digest"],
+        digests,
+        bool(value.get("checksum_only")),
+    )
 
 
 def prepared(inline_uploads: InlineUploads, request: PrepareUpload) -> Prepared | None:
     """Returns the reply to the check of an open for writing."""
     found = inline_uploads.prepare(
-        request.session, request.path, truncate=request.truncate, mode=mode_of_new(request.mode))
+        request.session, request.path, truncate=request.truncate, mode=mode_of_new(request.mode)
+    )
     return None if found is None else Prepared(*found)
 
 
@@ -116,5 +138,16 @@ def content_of(value: dict[str, Any]) -> Manifest:
 
 def entry_of(entry: Entry) -> names.Entry:
     """Converts an entry of the state machine to the form in which workers get it."""
-    return names.Entry(entry["id"], entry["version"], entry["kind"], entry["size"], entry["uid"], entry["gid"],
-                       entry["mode"], entry["atime"], entry["mtime"], entry["nlink"], entry.get("target", b""))
+    return names.Entry(
+        entry["id"],
+        entry["version"],
+        entry["kind"],
+        entry["size"],
+        entry["uid"],
+        entry["gid"],
+        entry["mode"],
+        entry["atime"],
+        entry["mtime"],
+        entry["nlink"],
+        entry.get("target", b""),
+    )

@@ -79,9 +79,10 @@ def encode(record: Record) -> bytes:
 
 def decode(data: bytes) -> Record | None:
     """Returns the record in a copy of the board, or None if the node was writing while the copy was made."""
-    body = data[:_BODY.size]
-    if zlib.crc32(body) != int.from_bytes(data[_BODY.size:], "little"):
+    body = data[: _BODY.size]
+    if zlib.crc32(body) != int.from_bytes(data[_BODY.size :], "little"):
         return None
     expires_s, file_generation, configuration_generation, applied, is_all_applied, uploads = _BODY.unpack(body)
-    return Record(expires_s, file_generation, configuration_generation, applied, is_all_applied,
-                  int.from_bytes(uploads, "little"))
+    return Record(
+        expires_s, file_generation, configuration_generation, applied, is_all_applied, int.from_bytes(uploads, "little")
+    )

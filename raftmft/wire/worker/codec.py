@@ -127,8 +127,11 @@ def _sequence(kind: type, item: Codec) -> Codec:
 
 def _mapping(item: Codec) -> Codec:
     decode_key = codec_of(str).decode
-    return Codec(frozenset({dict}), lambda values: {key: item.encode(value) for key, value in values.items()},
-                 lambda values: {decode_key(key): item.decode(value) for key, value in values.items()})
+    return Codec(
+        frozenset({dict}),
+        lambda values: {key: item.encode(value) for key, value in values.items()},
+        lambda values: {decode_key(key): item.decode(value) for key, value in values.items()},
+    )
 
 
 def _union(annotations: Sequence[object]) -> Codec:
@@ -145,8 +148,9 @@ def _union(annotations: Sequence[object]) -> Codec:
     def unless_unchanged(convert: _Convert | None) -> _Convert | None:
         return None if convert is None else lambda value: value if type(value) in unchanged else convert(value)
 
-    return Codec(frozenset(plain_types), unless_unchanged(converted[0].to_plain),
-                 unless_unchanged(converted[0].from_plain))
+    return Codec(
+        frozenset(plain_types), unless_unchanged(converted[0].to_plain), unless_unchanged(converted[0].from_plain)
+    )
 
 
 def _packed_rows(key: object, *numbers: object) -> Codec:

@@ -11,7 +11,12 @@ from raftmft.wire.worker.logins import LoggedIn
 from raftmft.wire.worker.message import Notification, Request, message
 
 EXHAUSTED, STRANGER, BAD_HEADER, TIMED_OUT, BOUNCE = DATA_PROBLEMS = (
-    "no_free_port", "other_address", "proxy_header", "timed_out", "active_refused")
+    "no_free_port",
+    "other_address",
+    "proxy_header",
+    "timed_out",
+    "active_refused",
+)
 """The reasons for which a data connection was not made."""
 ARRIVED = "arrived"
 

@@ -108,8 +108,18 @@ class JournalFile(Notification):
     name: str
 
 
-Handover = (NewConnection | NewFtpConnection | NewFtpLink | NewRelay | NewPull | NewDataConnection | NewLogFile
-            | PlacesFile | ReportPipe | JournalFile)
+Handover = (
+    NewConnection
+    | NewFtpConnection
+    | NewFtpLink
+    | NewRelay
+    | NewPull
+    | NewDataConnection
+    | NewLogFile
+    | PlacesFile
+    | ReportPipe
+    | JournalFile
+)
 _KINDS = {kind.NAME: kind for kind in get_args(Handover)}
 
 

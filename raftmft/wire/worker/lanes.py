@@ -58,8 +58,9 @@ class Lanes:
     `is_cancelled` identifies a waiting request whose caller has been cancelled, but has not called `withdraw` yet.
     """
 
-    def __init__(self, write: Callable[[bytes], object],
-                 is_cancelled: Callable[[int], bool] = lambda number: False) -> None:
+    def __init__(
+        self, write: Callable[[bytes], object], is_cancelled: Callable[[int], bool] = lambda number: False
+    ) -> None:
         self._write, self._is_cancelled = write, is_cancelled
         self._free = {lane: lane.slots for lane in LANES}
         self._waiting: dict[Lane, OrderedDict[int, bytes]] = {lane: OrderedDict() for lane in LANES}

@@ -56,6 +56,7 @@ class Notification(Message):
 @dataclass_transform(field_specifiers=(field,))
 def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type[_Message]]:
     """Turns a direct subclass of `Request[...]` or `Notification` into a dataclass, and registers it under `name`."""
+
     def define(declared: type[_Message]) -> type[_Message]:
         if name in _BY_NAME:
             raise TypeError(f"two messages are named {name}")

@@ -34,15 +34,17 @@ class SenderFacts:
             return None
         resolved, uid = self._namespace.find(user, path), self._namespace.view(user).uid
         if not entry["id"]:
-            may_look_finished = (_skips_equal_size(self._clients.of(session))
-                                 and not self._partials.is_short(uid, resolved.parent, resolved.name))
+            may_look_finished = _skips_equal_size(self._clients.of(session)) and not self._partials.is_short(
+                uid, resolved.parent, resolved.name
+            )
             return Caveat(PARTIAL, entry["size"] - may_look_finished)
         if not entry["size"]:
             return None
         return self._of_file(uid, session, entry["id"], resolved.parent, resolved.name, now_ms)
 
-    def _of_file(self, uid: int, session: int, file: int, parent: int, name: bytes, now_ms: int, *,
-                 is_listing: bool = False) -> Caveat | None:
+    def _of_file(
+        self, uid: int, session: int, file: int, parent: int, name: bytes, now_ms: int, *, is_listing: bool = False
+    ) -> Caveat | None:
         overwrite = self._uploads.overwrites.get(uid, session, file, parent, name, now_ms)
         if overwrite is None:
             return None
@@ -62,8 +64,12 @@ class SenderFacts:
         if resumes:
             saved = partial.size if partial and overwrite.upload in (0, partial.begun) else 0
             return Caveat(OLD_VERSION, max(saved - 1, 0), overwrite.writer)
-        if (is_listing or asking.protocol == FTPS or Guess.RESUMES_BY_STAT.applies_to(asking.software)
-                or Guess.RESUMES_BY_HEAD.applies_to(asking.software)):
+        if (
+            is_listing
+            or asking.protocol == FTPS
+            or Guess.RESUMES_BY_STAT.applies_to(asking.software)
+            or Guess.RESUMES_BY_HEAD.applies_to(asking.software)
+        ):
             return Caveat(OLD_VERSION, None, overwrite.writer)
         return guarded
 
@@ -81,8 +87,9 @@ class SenderFacts:
         may_verify = is_same_run and not Guess.NEVER_VERIFIES.applies_to(asking.software)
         return Caveat(TAKEN, tombstone.size if may_verify else None)
 
-    def listing(self, user: str, session: int, path: Path, rows: list[Row], *, after: bytes, limit: int,
-                now_ms: int) -> list[Row]:
+    def listing(
+        self, user: str, session: int, path: Path, rows: list[Row], *, after: bytes, limit: int, now_ms: int
+    ) -> list[Row]:
         """Adds the sender's own entries to `rows`, which are the first `limit` published ones after a name."""
         asking = self._clients.of(session)
         directory, uid = self._namespace.find(user, path), self._namespace.view(user).uid
@@ -90,18 +97,24 @@ class SenderFacts:
             return rows
         # rclone verifies an FTP upload through any of its connections.
         senders = self._clients.sessions_of(uid, asking) if asking.protocol == FTPS else [session]
-        own = self._tombstones.listed(uid, directory.inode, senders, after, limit, now_ms,
-                                      with_waiting=not directory.rights & LIST)
+        own = self._tombstones.listed(
+            uid, directory.inode, senders, after, limit, now_ms, with_waiting=not directory.rights & LIST
+        )
         if Guess.RESUMES_BY_LISTING.applies_to(asking.software):
             own += self._partials.listed(uid, directory.inode, after, limit)
             overwrites = self._uploads.overwrites
             files = overwrites.files_in(uid, directory.inode, MAX_HIDDEN) if overwrites.may_exist() else []
-            hidden = {name for file, name in files if (caveat := self._of_file(
-                uid, session, file, directory.inode, name, now_ms, is_listing=True)) and caveat.kind == OLD_VERSION}
+            hidden = {
+                name
+                for file, name in files
+                if (caveat := self._of_file(uid, session, file, directory.inode, name, now_ms, is_listing=True))
+                and caveat.kind == OLD_VERSION
+            }
             rows = [(row[0], HIDDEN_SIZE, *row[2:]) if row[0] in hidden else row for row in rows]
         if not own:
             return rows
-        by_name: dict[bytes, Row] = {name: (name, size, uid, uid, S_IFREG | mode, mtime, mtime, 1)
-                                     for name, size, mode, mtime in own}
+        by_name: dict[bytes, Row] = {
+            name: (name, size, uid, uid, S_IFREG | mode, mtime, mtime, 1) for name, size, mode, mtime in own
+        }
         by_name.update((row[0], row) for row in rows)
         return [by_name[name] for name in sorted(by_name)[:limit]]

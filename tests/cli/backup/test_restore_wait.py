@@ -21,8 +21,12 @@ class Node:
     def get(self, _):
         applied_index, missing_chunks = self.reports[min(self.asked, len(self.reports) - 1)]
         self.asked += 1
-        return {"restore": None, "last_restore": {"outcome": "complete"}, "commit_index": ENDED_AT + self.asked - 1,
-                "members": [{"applied_index": applied_index, "missing_chunks": missing_chunks}]}
+        return {
+            "restore": None,
+            "last_restore": {"outcome": "complete"},
+            "commit_index": ENDED_AT + self.asked - 1,
+            "members": [{"applied_index": applied_index, "missing_chunks": missing_chunks}],
+        }
 
     def pause(self, seconds):
         self.now += seconds

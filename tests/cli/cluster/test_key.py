@@ -27,8 +27,9 @@ K1, K2 = b"1" * 32, b"2" * 32
 
 
 def make_member(folder: Path) -> DataDir:
-    make_cluster("files", [FirstMember(folder, Settings("n1", "127.0.0.1", "127.0.0.1", 2222, 7400, 7400,
-                                                        admin_port=7480))])
+    make_cluster(
+        "files", [FirstMember(folder, Settings("n1", "127.0.0.1", "127.0.0.1", 2222, 7400, 7400, admin_port=7480))]
+    )
     return DataDir(folder)
 
 
@@ -78,34 +79,45 @@ def test_an_export_is_private_opens_again_and_shows_no_key(member: DataDir, pass
 
 
 def test_a_failed_export_prints_one_error_line_and_writes_no_file(
-        member: DataDir, passphrase: Path, tmp_path: Path) -> None:
+    member: DataDir, passphrase: Path, tmp_path: Path
+) -> None:
     out = tmp_path / "export"
-    for text, words in (("short\n", "5 characters"), ("", "0 characters"), ("a" * 20 + "\n" + "b" * 20, "one line"),
-                        ("x" * 5000, "one line")):
+    for text, words in (
+        ("short\n", "5 characters"),
+        ("", "0 characters"),
+        ("a" * 20 + "\n" + "b" * 20, "one line"),
+        ("x" * 5000, "one line"),
+    ):
         bad = write_passphrase(tmp_path / "bad", text)
         line = refused(run("export", "--data-dir", member.path, "--passphrase-file", bad, "--out", out))
         assert words in line and str(bad) in line and not out.exists()
     passphrase.chmod(0o644)
-    assert "chmod 600" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out",
-                                      out))
+    assert "chmod 600" in refused(
+        run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out)
+    )
     passphrase.chmod(0o600)
-    assert "cannot be read" in refused(run("export", "--data-dir", member.path, "--passphrase-file", tmp_path / "no",
-                                           "--out", out))
-    assert "No such file" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out",
-                                         tmp_path / "no" / "export"))
+    assert "cannot be read" in refused(
+        run("export", "--data-dir", member.path, "--passphrase-file", tmp_path / "no", "--out", out)
+    )
+    assert "No such file" in refused(
+        run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", tmp_path / "no" / "export")
+    )
     KeyRing.load(member.cluster_key).rotated(FIRST, name_of(K2))
-    assert "contains no key" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase,
-                                                  "--out", out))
+    assert "contains no key" in refused(
+        run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out)
+    )
     assert not out.exists()
 
 
 def test_verify_reports_an_export_that_is_out_of_date_or_of_another_cluster(
-        member: DataDir, passphrase: Path, tmp_path: Path) -> None:
+    member: DataDir, passphrase: Path, tmp_path: Path
+) -> None:
     out = tmp_path / "export"
     assert run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out).returncode == 0
     other = make_member(tmp_path / "other")
-    assert "belongs to the cluster" in refused(run("verify", out, "--passphrase-file", passphrase,
-                                                   "--against", other.path))
+    assert "belongs to the cluster" in refused(
+        run("verify", out, "--passphrase-file", passphrase, "--against", other.path)
+    )
     ring = KeyRing.load(member.cluster_key)
     ring.offer(name_of(K2), FIRST, K2)
     ring.rotated(FIRST, name_of(K2))
@@ -123,7 +135,7 @@ def test_a_bit_flip_or_truncation_at_any_position_is_detected(monkeypatch: pytes
     assert decode_export("f", whole, PASSPHRASE) == export
     assert whole != encode_export(export, PASSPHRASE), "salted"
     for at in range(len(whole)):
-        for data in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1:]):
+        for data in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]):
             with pytest.raises(CorruptFile, match="^f "):
                 decode_export("f", data, PASSPHRASE)
     with pytest.raises(WrongPassphrase):
@@ -134,14 +146,20 @@ def test_a_modified_export_with_a_corrected_checksum_does_not_open(monkeypatch: 
     monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
     whole = encode_export(KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),)), PASSPHRASE)
     for at in range(16, len(whole)):
-        rest = whole[16:at] + bytes([whole[at] ^ 1]) + whole[at + 1:]
+        rest = whole[16:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
         with pytest.raises(WrongPassphrase):
             decode_export("f", whole[:12] + zlib.crc32(rest).to_bytes(4, "big") + rest, PASSPHRASE)
 
 
-@pytest.mark.parametrize("data", [
-    f"{PASSPHRASE}\r\n\r\n".encode(), PASSPHRASE.encode("utf-8-sig"), f"{PASSPHRASE}\r\n".encode("utf-16"),
-    f"\n{PASSPHRASE}\n \n".encode()])
+@pytest.mark.parametrize(
+    "data",
+    [
+        f"{PASSPHRASE}\r\n\r\n".encode(),
+        PASSPHRASE.encode("utf-8-sig"),
+        f"{PASSPHRASE}\r\n".encode("utf-16"),
+        f"\n{PASSPHRASE}\n \n".encode(),
+    ],
+)
 def test_a_passphrase_file_is_read_regardless_of_how_it_was_saved(data: bytes, tmp_path: Path) -> None:
     file = write_passphrase(tmp_path / "pass", "")
     file.write_bytes(data)

@@ -19,8 +19,13 @@ def one(name: str, state: str = "copying", chunks: int | None = None) -> dict[st
 
 
 def answer(*lacking: dict[str, Any], sessions: int = 0, state: str = "alive") -> dict[str, Any]:
-    return {"mode": "leaving", "state": state, "sessions": sessions, "waiting_for": [o["name"] for o in lacking],
-            "lacking": list(lacking)}
+    return {
+        "mode": "leaving",
+        "state": state,
+        "sessions": sessions,
+        "waiting_for": [o["name"] for o in lacking],
+        "lacking": list(lacking),
+    }
 
 
 class Node:
@@ -52,7 +57,8 @@ def wait(*answers: Any, timeout_s: float = 3600) -> None:
 
 
 def test_the_missing_chunks_of_each_member_are_reported_periodically(
-        clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+    clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]
+) -> None:
     wait(*[answer(one("n1", chunks=300 - n), one("n2", chunks=12)) for n in range(60)], answer())
     told = capsys.readouterr().err.splitlines()
     assert told[0] == "removing n4: 312 chunks (312.0 MiB) to copy: n1 lacks 300, n2 lacks 12"
@@ -94,7 +100,8 @@ def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys:
 
 
 def test_the_wait_accepts_the_response_format_of_the_first_release(
-        clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+    clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]
+) -> None:
     wait({"mode": "leaving", "waiting_for": ["n1"], "sessions": 0}, {"mode": "x", "waiting_for": [], "sessions": 0})
     assert capsys.readouterr().err == "removing n4: waiting for n1\n"
 

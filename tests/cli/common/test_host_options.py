@@ -28,12 +28,15 @@ def replacing(data_dir: Path, stored: str, options: str) -> Settings:
     return command.main(["--replace", "--data-dir", str(data_dir), *options.split()], standalone_mode=False)
 
 
-@pytest.mark.parametrize(("options", "changes"), [
-    ("", {}),
-    ("--advertise 127.0.0.3", {"advertise": "127.0.0.3"}),
-    ("--advertise ::1", {"advertise": "::1", "listen": "::"}),
-    ("--name c --sftp-port 2222 --https-port 0", {"name": "c", "sftp_port": 2222, "https_port": 0}),
-])
+@pytest.mark.parametrize(
+    ("options", "changes"),
+    [
+        ("", {}),
+        ("--advertise 127.0.0.3", {"advertise": "127.0.0.3"}),
+        ("--advertise ::1", {"advertise": "::1", "listen": "::"}),
+        ("--name c --sftp-port 2222 --https-port 0", {"name": "c", "sftp_port": 2222, "https_port": 0}),
+    ],
+)
 def test_only_the_given_options_change_the_settings(tmp_path: Path, options: str, changes: dict[str, Any]) -> None:
     assert replacing(tmp_path, render(STORED), options) == replace(STORED, **changes)
 

@@ -22,7 +22,12 @@ def test_a_table_fits_80_columns_without_truncating_cells(rows) -> None:
 def test_wide_cells_move_below_their_row_unless_the_output_is_piped() -> None:
     table = ("name", "digest", "size"), [("a", "f" * 20, 5), ("b\x1b", None, 1000)]
     assert table_lines(*table, 26) == [
-        "name     size", "a           5", "    digest:", "    " + "f" * 20, "b\\u001b  1000"]
+        "name     size",
+        "a           5",
+        "    digest:",
+        "    " + "f" * 20,
+        "b\\u001b  1000",
+    ]
     assert len(table_lines(*table, None)) == 3
 
 
@@ -32,10 +37,34 @@ def test_a_number_stays_with_its_unit() -> None:
 
 
 def test_status_accepts_the_response_format_of_the_first_release(monkeypatch) -> None:
-    monkeypatch.setattr(Client, "get", lambda *_: {
-        "cluster": "files", "verdict": "ok", "reasons": [], "leader": "a", "term": 1, "commit_index": 9,
-        "can_lose": {"members": 0, "disks": 0}, "under_replicated": 0, "feature_level": 1, "members": [
-            {"name": "a", "mode": "active", "role": "leader", "state": "alive", "applied_index": 9, "sessions": 0,
-             "load": 0.0, "disk_free_bytes": 1536, "version": "0.1.0", "feature_level": 1}]})
+    monkeypatch.setattr(
+        Client,
+        "get",
+        lambda *_: {
+            "cluster": "files",
+            "verdict": "ok",
+            "reasons": [],
+            "leader": "a",
+            "term": 1,
+            "commit_index": 9,
+            "can_lose": {"members": 0, "disks": 0},
+            "under_replicated": 0,
+            "feature_level": 1,
+            "members": [
+                {
+                    "name": "a",
+                    "mode": "active",
+                    "role": "leader",
+                    "state": "alive",
+                    "applied_index": 9,
+                    "sessions": 0,
+                    "load": 0.0,
+                    "disk_free_bytes": 1536,
+                    "version": "0.1.0",
+                    "feature_level": 1,
+                }
+            ],
+        },
+    )
     shown = CliRunner().invoke(status, ["--data-dir", "d"], catch_exceptions=False).output
     assert shown.startswith("cluster files: ok") and "1.5 KiB" in shown.splitlines()[-1]

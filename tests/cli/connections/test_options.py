@@ -26,8 +26,11 @@ def saved(folder: Path, content: bytes, mode: int = 0o600) -> str:
 
 def test_certificates_are_read_in_any_encoding_and_without_their_private_key(tmp_path: Path) -> None:
     certificate = x509.load_pem_x509_certificate(CA_PEM.encode())
-    for content in (certificate.public_bytes(Encoding.DER), (KEY_PEM + CA_PEM).replace("\n", "\r\n").encode("utf-16"),
-                    *(pkcs7.serialize_certificates([certificate], form) for form in (Encoding.DER, Encoding.PEM))):
+    for content in (
+        certificate.public_bytes(Encoding.DER),
+        (KEY_PEM + CA_PEM).replace("\n", "\r\n").encode("utf-16"),
+        *(pkcs7.serialize_certificates([certificate], form) for form in (Encoding.DER, Encoding.PEM)),
+    ):
         assert body_of({"ca": saved(tmp_path, content)}) == {"ca": CA_PEM}
     with pytest.raises(ConfigError, match="contains no certificate"):
         body_of({"ca": saved(tmp_path, KEY_PEM.encode())})
@@ -48,7 +51,11 @@ def test_a_secret_that_others_can_read_is_refused(tmp_path: Path, option: str) -
 
 def test_none_removes_a_setting_or_a_secret() -> None:
     assert body_of({"password": "none", "s3_addressing": "none", "note": "none", "ssh_rsa": False, "ca": None}) == {
-        "password": "", "s3_addressing": "", "note": "none", "ssh_rsa": False}
+        "password": "",
+        "s3_addressing": "",
+        "note": "none",
+        "ssh_rsa": False,
+    }
 
 
 def test_s3_variables_fill_only_what_is_missing_and_must_be_permanent(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -50,8 +50,9 @@ def test_a_directory_that_becomes_a_link_is_not_followed(source, tmp_path):
 
 def test_an_exclusion_matches_case_commas_and_single_bytes(tmp_path):
     with closing(Source(str(tmp_path), ["Old", "a,b", "!x", "caf??"])) as some:
-        assert [name for name in ("Old", "old", "a,b", "a", "!x", "café")
-                if some.selects(name.encode(), is_directory=False)] == ["old", "a"]
+        assert [
+            name for name in ("Old", "old", "a,b", "a", "!x", "café") if some.selects(name.encode(), is_directory=False)
+        ] == ["old", "a"]
 
 
 def test_an_entry_is_missing_only_if_that_is_certain(source, tmp_path):

@@ -9,14 +9,23 @@ from raftmft.cli.common.client import Client, Conflict, NotFound
 from raftmft.cli.pulls import job_runs
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 
-RUNNING = {"id": 7, "state": "running", "text": "listing", "member": "n2", "ended": None, "error": "", "failed": 0,
-           "failures": []}
+RUNNING = {
+    "id": 7,
+    "state": "running",
+    "text": "listing",
+    "member": "n2",
+    "ended": None,
+    "error": "",
+    "failed": 0,
+    "failures": [],
+}
 DONE = RUNNING | {"state": "done", "text": "took 1 file (2 B)", "ended": "2027-03-01T06:00:00.000Z"}
 
 
 @pytest.fixture
 def job_run(monkeypatch):
     """Runs the command against a node that gives these answers in order, and expects it to ask for all of them."""
+
     def run(*answers):
         remaining = list(answers)
 
@@ -28,8 +37,9 @@ def job_run(monkeypatch):
         monkeypatch.setattr(Client, "call", call)
         slept = []
         monkeypatch.setattr(job_runs, "time", SimpleNamespace(sleep=slept.append, monotonic=lambda: sum(slept)))
-        result = CliRunner().invoke(job_runs.run_job, ["in", "--admin", "http://127.0.0.1:1"],
-                                    env={"RAFTMFT_DATA_DIR": None})
+        result = CliRunner().invoke(
+            job_runs.run_job, ["in", "--admin", "http://127.0.0.1:1"], env={"RAFTMFT_DATA_DIR": None}
+        )
         assert not remaining
         return result
 
@@ -52,10 +62,14 @@ def test_job_run_waits_for_a_run_in_progress_and_then_starts_its_own(job_run):
     assert result.exit_code == 0 and "waiting for run 6" in result.stderr
 
 
-@pytest.mark.parametrize("end, line", [
-    ({"state": "failed", "error": "no route", "text": "no route"}, "run 7 failed: no route"),
-    ({"state": "cancelled", "error": "disabled", "text": "disabled"}, "run 7 was cancelled: disabled"),
-    ({"state": "incomplete", "failed": 2, "failures": [{"path": "a\x1b[2J", "reason": "quota"}]}, "2 files failed")])
+@pytest.mark.parametrize(
+    "end, line",
+    [
+        ({"state": "failed", "error": "no route", "text": "no route"}, "run 7 failed: no route"),
+        ({"state": "cancelled", "error": "disabled", "text": "disabled"}, "run 7 was cancelled: disabled"),
+        ({"state": "incomplete", "failed": 2, "failures": [{"path": "a\x1b[2J", "reason": "quota"}]}, "2 files failed"),
+    ],
+)
 def test_job_run_reports_each_kind_of_failure_as_an_error(job_run, end, line):
     result = job_run(RUNNING, DONE | end)
     assert isinstance(result.exception, RaftmftError) and str(result.exception).startswith(line)

@@ -22,12 +22,18 @@ class ReadyNode:
         return True
 
     def get(self, *_: object) -> dict[str, object]:
-        return {"verdict": "degraded", "availability": "ok", "members": [], "ca": "a certificate",
-                "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}]}
+        return {
+            "verdict": "degraded",
+            "availability": "ok",
+            "members": [],
+            "ca": "a certificate",
+            "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}],
+        }
 
 
 def test_settings_may_be_edited_once_cluster_json_exists(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     cluster = DevCluster(tmp_path / "d")
     cluster.prepare(2, 1, 2)
     write_file = dev.write_file
@@ -72,10 +78,12 @@ def test_openssh_reads_the_config_whatever_the_folder_is_called(tmp_path: Path) 
     folder = tmp_path / "100% of ours"
     nodes = [{"name": "n1", "sftp": "127.0.0.1:1201"}, {"name": "n2", "sftp": "127.0.0.1:1202"}]
     user = {"name": "demo", "key": str(folder / "demo.key")}
-    (tmp_path / "config").write_text(dev._ssh_config(
-        {"nodes": nodes, "users": [user], "known_hosts": str(folder / "known_hosts")}))
-    done = subprocess.run(["ssh", "-G", "-F", str(tmp_path / "config"), "n2"], capture_output=True, text=True,
-                          check=True)
+    (tmp_path / "config").write_text(
+        dev._ssh_config({"nodes": nodes, "users": [user], "known_hosts": str(folder / "known_hosts")})
+    )
+    done = subprocess.run(
+        ["ssh", "-G", "-F", str(tmp_path / "config"), "n2"], capture_output=True, text=True, check=True
+    )
     read = dict(line.split(" ", 1) for line in done.stdout.splitlines())
     assert (read["hostname"], read["port"], read["user"]) == ("127.0.0.1", "1202", "demo")
     assert read["identityfile"].replace("%%", "%") == user["key"]

@@ -55,13 +55,25 @@ class Pod:
         words = {f"files-{number}": word for number, word in enumerate(["up", *self.others.split()])}
         has_quorum = 2 * sum(word != "dead" for word in words.values()) > len(words)
         facts = Facts(
-            "files", [replace(self._row, id=name, name=name, mode="witness" if word == "witness" else "active")
-                      for name, word in words.items()],
+            "files",
+            [
+                replace(self._row, id=name, name=name, mode="witness" if word == "witness" else "active")
+                for name, word in words.items()
+            ],
             {name: "dead" if word == "dead" else "alive" for name, word in words.items()},
-            {name: asdict(Load(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
-             for name, word in words.items()},
-            {}, "files-0" if has_quorum else None, 1, 1, has_quorum, self.copies, 100,
-            [name for name, word in words.items() if word != "non-voter"])
+            {
+                name: asdict(Load(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
+                for name, word in words.items()
+            },
+            {},
+            "files-0" if has_quorum else None,
+            1,
+            1,
+            has_quorum,
+            self.copies,
+            100,
+            [name for name, word in words.items() if word != "non-voter"],
+        )
         if path == "/api/v1/status":
             return describe(facts)
         if not has_quorum:
@@ -72,8 +84,11 @@ class Pod:
     def run_hook(self) -> str:
         """Returns the hook's error, or "" if it succeeded."""
         with stateful_set_api(self._folder, self.wanted) as variables:
-            result = CliRunner().invoke(pre_stop.pre_stop, [
-                f"--data-dir={self._folder}", f"--account={self._folder}", f"--timeout={TIMEOUT_S}"], env=variables)
+            result = CliRunner().invoke(
+                pre_stop.pre_stop,
+                [f"--data-dir={self._folder}", f"--account={self._folder}", f"--timeout={TIMEOUT_S}"],
+                env=variables,
+            )
         return str(result.exception or "")
 
 
@@ -86,30 +101,58 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
     return pod
 
 
-@pytest.mark.parametrize(("others", "copies", "reason"), [
-    ("dead up", 3, "no quorum; waiting for files-1"), ("up stopping", 3, "no quorum; waiting for files-2"),
-    ("starting up", 3, "no quorum; waiting for files-1"), ("dead up up", 3, "no quorum"),
-    ("silent up", 3, "no quorum; waiting for files-1"), ("stopping up non-voter non-voter", 3, "no quorum"),
-    ("dead up up up", 2, "no copy on the other members"), ("fetching witness", 3, "still being copied on files-1"),
-    ("dead fetching up up", 3, "still being copied on files-2")])
+@pytest.mark.parametrize(
+    ("others", "copies", "reason"),
+    [
+        ("dead up", 3, "no quorum; waiting for files-1"),
+        ("up stopping", 3, "no quorum; waiting for files-2"),
+        ("starting up", 3, "no quorum; waiting for files-1"),
+        ("dead up up", 3, "no quorum"),
+        ("silent up", 3, "no quorum; waiting for files-1"),
+        ("stopping up non-voter non-voter", 3, "no quorum"),
+        ("dead up up up", 2, "no copy on the other members"),
+        ("fetching witness", 3, "still being copied on files-1"),
+        ("dead fetching up up", 3, "still being copied on files-2"),
+    ],
+)
 def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: int, reason: str) -> None:
     pod.others, pod.copies, pod.wanted.replicas = others, copies, len(others.split()) + 1
     error = pod.run_hook()
     assert "stopping although it is still needed" in error and reason in error and pod.now_s == TIMEOUT_S
 
 
-@pytest.mark.parametrize(("others", "copies", "replicas"), [
-    ("up up", 3, 3), ("fetching up", 3, 3), ("dead up up up", 3, 5),  # it can be spared
-    ("", 3, 1), ("up", 3, 2), ("dead", 3, 2), ("up up", 1, 3), ("up dead", 3, 2),  # it can never be spared
-    ("dead up", 3, 0), ("dead up", 3, 1)])  # the cluster is being shut down
+@pytest.mark.parametrize(
+    ("others", "copies", "replicas"),
+    [
+        ("up up", 3, 3),
+        ("fetching up", 3, 3),
+        ("dead up up up", 3, 5),  # it can be spared
+        ("", 3, 1),
+        ("up", 3, 2),
+        ("dead", 3, 2),
+        ("up up", 1, 3),
+        ("up dead", 3, 2),  # it can never be spared
+        ("dead up", 3, 0),
+        ("dead up", 3, 1),
+    ],
+)  # the cluster is being shut down
 def test_the_hook_returns_immediately_if_waiting_cannot_help(pod: Pod, others: str, copies: int, replicas: int) -> None:
     pod.others, pod.copies, pod.wanted.replicas = others, copies, replicas
     assert (pod.run_hook(), pod.now_s) == ("", 0)
 
 
-@pytest.mark.parametrize(("target", "change"), [
-    ("pod", {"others": "up up"}), ("pod", {"is_running": False}), ("api", {"replicas": 0}), ("api", {"status": 404}),
-    ("api", {"status": 403}), ("api", {"status": 401}), ("api", {"is_being_deleted": True})])
+@pytest.mark.parametrize(
+    ("target", "change"),
+    [
+        ("pod", {"others": "up up"}),
+        ("pod", {"is_running": False}),
+        ("api", {"replicas": 0}),
+        ("api", {"status": 404}),
+        ("api", {"status": 403}),
+        ("api", {"status": 401}),
+        ("api", {"is_being_deleted": True}),
+    ],
+)
 def test_the_hook_stops_waiting_once_the_reason_is_resolved(pod: Pod, target: str, change: dict[str, Any]) -> None:
     pod.others = "dead up"
     pod.meanwhile = lambda: vars(pod if target == "pod" else pod.wanted).update(change)
@@ -133,7 +176,8 @@ def test_without_a_quorum_it_waits_only_for_an_election(pod: Pod) -> None:
 
 @pytest.mark.parametrize(("transfer_s", "removed_at_s"), [(0, 0), (40, 40), (TIMEOUT_S * 2, TIMEOUT_S)])
 def test_a_scaled_in_member_is_removed_after_its_transfers_or_at_the_timeout(
-        pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, transfer_s: int, removed_at_s: int) -> None:
+    pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, transfer_s: int, removed_at_s: int
+) -> None:
     (tmp_path / FILE_NAME).write_text(render(Settings("files-3", "127.0.0.1", drain_timeout_s=STEP_S)))
     (seed := tmp_path / "seed.json").touch()
     removals = []
@@ -152,18 +196,27 @@ def test_a_scaled_in_member_is_removed_after_its_transfers_or_at_the_timeout(
     assert pod.run_hook() == "" and removals == [(removed_at_s, True)] and not is_hook_running(tmp_path)
 
 
-@pytest.mark.parametrize(("obstacle", "replicas_later", "ended_at_s"), [
-    ("content is being copied", 3, TIMEOUT_S + STEP_S), ("the others would have no quorum", 3, TIMEOUT_S + STEP_S),
-    ("files-4 must leave first", 3, TIMEOUT_S + STEP_S), ("files-4 must leave first", 0, STEP_S)])
+@pytest.mark.parametrize(
+    ("obstacle", "replicas_later", "ended_at_s"),
+    [
+        ("content is being copied", 3, TIMEOUT_S + STEP_S),
+        ("the others would have no quorum", 3, TIMEOUT_S + STEP_S),
+        ("files-4 must leave first", 3, TIMEOUT_S + STEP_S),
+        ("files-4 must leave first", 0, STEP_S),
+    ],
+)
 def test_a_scaled_in_member_is_not_removed_while_it_is_needed(
-        pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str, replicas_later: int,
-        ended_at_s: int) -> None:
+    pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str, replicas_later: int, ended_at_s: int
+) -> None:
     (tmp_path / FILE_NAME).write_text(render(Settings("files-3", "127.0.0.1")))
     (tmp_path / "seed.json").touch()
 
     def get(path: str) -> Any:
-        return {"members": [{"name": "files-4", "state": "alive" if "files-4" in obstacle else "dead"}],
-                "needed": obstacle if "quorum" in obstacle else "", "waiting_for": []}
+        return {
+            "members": [{"name": "files-4", "state": "alive" if "files-4" in obstacle else "dead"}],
+            "needed": obstacle if "quorum" in obstacle else "",
+            "waiting_for": [],
+        }
 
     def call(method: str, *_: object) -> Any:
         assert method != "DELETE"

@@ -34,8 +34,9 @@ class Orders(World):
         return max(0, self.acme.next_order_ms(self.now_ms) - self.now_ms)
 
     def enable(self, *names, directory=PRIVATE, **more):
-        self.ok(c.AcmeSet(json.dumps({"names": names or ["a.example"], "directory": directory, "key_type": "rsa",
-                                      **more})))
+        self.ok(
+            c.AcmeSet(json.dumps({"names": names or ["a.example"], "directory": directory, "key_type": "rsa", **more}))
+        )
 
     def begins(self):
         return self.apply(c.AcmeAssign(self.acme.last_job + 1, 1, "id-n1")).ok
@@ -52,8 +53,14 @@ class Orders(World):
 
     def suggest(self, start_days, end_days):
         """Reports the CA's window for a certificate that was issued just now."""
-        self.ok(c.AcmeRenewalInfo(self.acme.certificate.digest, self.now_ms, self.now_ms + start_days * DAY_MS,
-                                  self.now_ms + end_days * DAY_MS))
+        self.ok(
+            c.AcmeRenewalInfo(
+                self.acme.certificate.digest,
+                self.now_ms,
+                self.now_ms + start_days * DAY_MS,
+                self.now_ms + end_days * DAY_MS,
+            )
+        )
 
     def fail(self, kind="", retry_after_ms=0):
         self.ok(c.AcmeFailed(*self.begin(), "error", "advice", kind, retry_after_ms))
@@ -145,8 +152,10 @@ def test_a_restored_cluster_abandons_its_order_and_begins_none_until_it_is_resum
     assert w.begins()
 
 
-@pytest.mark.parametrize(("hours", "renewal_hours", "minutes"), [
-    (2160, 1440, [1, 10, 100, 1440, 1440]), (160, 80, [1, 10, 100, 300, 300]), (24, 12, [1, 10, 60, 60, 60])])
+@pytest.mark.parametrize(
+    ("hours", "renewal_hours", "minutes"),
+    [(2160, 1440, [1, 10, 100, 1440, 1440]), (160, 80, [1, 10, 100, 300, 300]), (24, 12, [1, 10, 60, 60, 60])],
+)
 def test_renewal_and_retries_scale_with_the_lifetime(upgraded, hours, renewal_hours, minutes):
     w = upgraded
     w.issue(hours / 24)

@@ -20,8 +20,9 @@ from tests.support.core.tenant_world import change
 pytestmark = pytest.mark.slow
 
 SIGNED, MDN = Proof(b"head", b"theirs", b"signature"), Proof(b"mdn", b"ours")
-ACME = Partner("acme", 0, "ACME", (Certificate(base64.b64encode(b"theirs").decode()),), identity="us", user="ann",
-               directory="/f")
+ACME = Partner(
+    "acme", 0, "ACME", (Certificate(base64.b64encode(b"theirs").decode()),), identity="us", user="ann", directory="/f"
+)
 
 
 @pytest.fixture
@@ -39,14 +40,23 @@ def set_partner(w, **fields):
 
 
 def login(w, user="ann", member="id-n1"):
-    return c.ProtocolLogin(member, w.machine.members.epoch(member), user, f"192.0.2.1:{w.index}", "partner",
-                           w.machine.users.get(user).credential, protocol="as2", source="as2:acme")
+    return c.ProtocolLogin(
+        member,
+        w.machine.members.epoch(member),
+        user,
+        f"192.0.2.1:{w.index}",
+        "partner",
+        w.machine.users.get(user).credential,
+        protocol="as2",
+        source="as2:acme",
+    )
 
 
 def message(w, name="a.edi", size=10, is_async=False, **fields):
     arrival = c.Arrival("US", "ACME", f"{w.index}@acme", "mic", name, "sha256", SIGNED, is_async)
-    return replace(c.As2Receive(w.as2, arrival, content(size), b"", "digest", None, True, w.placement, None, MDN),
-                   **fields)
+    return replace(
+        c.As2Receive(w.as2, arrival, content(size), b"", "digest", None, True, w.placement, None, MDN), **fields
+    )
 
 
 def record(w, sent):
@@ -80,11 +90,15 @@ def test_a_duplicate_is_recognized_on_another_member_although_the_file_is_gone_a
     assert (record(w, sent).repeats, len(w.events()), w.sizes("f")) == (1, 1, {})
 
 
-@pytest.mark.parametrize(("words", "limit", "undone", "code"), [
-    ("set folder f", {"quota_bytes": 5}, {"quota_bytes": 0}, Code.QUOTA),
-    ("set user ann", {"max_upload_bytes": 5}, {"max_upload_bytes": 0}, Code.LIMIT),
-    ("set user ann", {"names": "*.csv"}, {"names": ""}, Code.PERMISSION),
-    ("set user ann", {"read_only": True}, {"read_only": False}, Code.READ_ONLY)])
+@pytest.mark.parametrize(
+    ("words", "limit", "undone", "code"),
+    [
+        ("set folder f", {"quota_bytes": 5}, {"quota_bytes": 0}, Code.QUOTA),
+        ("set user ann", {"max_upload_bytes": 5}, {"max_upload_bytes": 0}, Code.LIMIT),
+        ("set user ann", {"names": "*.csv"}, {"names": ""}, Code.PERMISSION),
+        ("set user ann", {"read_only": True}, {"read_only": False}, Code.READ_ONLY),
+    ],
+)
 def test_a_refused_message_is_not_remembered(w, words, limit, undone, code):
     w.do(words, **limit)
     assert w.refused(sent := message(w, is_async=True)) == code
@@ -135,9 +149,16 @@ def test_a_name_cannot_leave_the_directory(w):
     assert w.names("f/d") == []
 
 
-@pytest.mark.parametrize(("sent", "stored"), [
-    ("a.tmp", "a.tmp.as2"), (".a.edi", "_.a.edi"), (".a.tmp", "_.a.tmp.as2"), ("ä" * 125 + ".tmp", "ä" * 125 + ".as2")],
-    ids=["suffix", "prefix", "both", "long"])
+@pytest.mark.parametrize(
+    ("sent", "stored"),
+    [
+        ("a.tmp", "a.tmp.as2"),
+        (".a.edi", "_.a.edi"),
+        (".a.tmp", "_.a.tmp.as2"),
+        ("ä" * 125 + ".tmp", "ä" * 125 + ".as2"),
+    ],
+    ids=["suffix", "prefix", "both", "long"],
+)
 def test_a_temporary_name_is_changed_so_that_rules_see_the_file(w, sent, stored):
     w.rule()
     w.ok(message(w, sent))
@@ -209,8 +230,10 @@ def test_messages_do_not_go_to_the_home_after_their_folder_is_revoked(w):
     w.do("revoke group all", folder="f")
     set_partner(w, max_size=1000)
     assert w.refused(sent := message(w)) == Code.CONFLICT
-    assert any("grant the folder again" in line
-               for line in problems_of(w.machine.as2.profiles.partner("acme"), w.machine, bytes))
+    assert any(
+        "grant the folder again" in line
+        for line in problems_of(w.machine.as2.profiles.partner("acme"), w.machine, bytes)
+    )
 
     set_partner(w, directory="/")
     w.ok(sent)

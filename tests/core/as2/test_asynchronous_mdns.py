@@ -36,8 +36,11 @@ def event(r, number=1):
 def send(r, number=1, *, waits=True):
     assert number in r.due()
     one = event(r, number)
-    message = r.ok(c.As2Sending(number, one.turn, one.member, 0, "acme", "US", "ACME", f"{number}.{one.item}", "mic",
-                                "a", "", Proof()))["message"]
+    message = r.ok(
+        c.As2Sending(
+            number, one.turn, one.member, 0, "acme", "US", "ACME", f"{number}.{one.item}", "mic", "a", "", Proof()
+        )
+    )["message"]
     if waits:
         wait(r, message, number)
     return message
@@ -182,8 +185,10 @@ def test_a_change_of_the_partner_or_its_connection_ends_the_delay_after_a_refuse
     r.ok(c.As2ProfileSet("identity", "us", Identity("us", 0, "US").spec()))
     r.ok(c.As2MdnQueue("acme", "1@x", b"receipt", "id-n1"))
     destinations, name = r.machine.events.destinations, event(r).destination
-    for change in (c.As2ProfileSet("partner", "acme", Partner("acme", 0, "ACME", identity="us").spec()),
-                   c.ConnectionSet("login", '{"url": "https://us@example.com", "as2_partner": "acme"}')):
+    for change in (
+        c.As2ProfileSet("partner", "acme", Partner("acme", 0, "ACME", identity="us").spec()),
+        c.ConnectionSet("login", '{"url": "https://us@example.com", "as2_partner": "acme"}'),
+    ):
         r.ok(c.DestinationReport(name, REFUSED, r.index))
         assert destinations.get(name).retry_ms
         r.ok(change)

@@ -89,8 +89,9 @@ def test_a_pack_is_deleted_with_its_last_proof(world, scenes, store):
 
 
 @pytest.mark.parametrize(("path", "kept_bytes"), [("/ruled", 30), ("/plain", 0)])
-def test_a_legal_hold_keeps_all_records_and_the_content_of_its_home(world, scenes, store, monkeypatch, path,
-                                                                    kept_bytes):
+def test_a_legal_hold_keeps_all_records_and_the_content_of_its_home(
+    world, scenes, store, monkeypatch, path, kept_bytes
+):
     monkeypatch.setattr(evidence, "MAX_EXPIRED", 2)
     for name in "123":
         scenes.as2_message(name)
@@ -105,9 +106,16 @@ def test_a_legal_hold_keeps_all_records_and_the_content_of_its_home(world, scene
     assert (store.exist(), store.content_bytes()) == (False, 0)
 
 
-@pytest.mark.parametrize(("days", "other_hold", "losses"), [
-    (89, "", {}), (100, "", {"as2_contents": (1, 10)}), (500, "", {"as2_contents": (1, 10), "as2_messages": (1, 0)}),
-    (500, "/plain", {"as2_contents": (1, 10)}), (500, "/ruled", {})])
+@pytest.mark.parametrize(
+    ("days", "other_hold", "losses"),
+    [
+        (89, "", {}),
+        (100, "", {"as2_contents": (1, 10)}),
+        (500, "", {"as2_contents": (1, 10), "as2_messages": (1, 0)}),
+        (500, "/plain", {"as2_contents": (1, 10)}),
+        (500, "/ruled", {}),
+    ],
+)
 def test_the_preview_of_a_release_counts_the_evidence_that_then_expires(world, scenes, days, other_hold, losses):
     scenes.as2_message("a")
     for name in "12":
@@ -120,9 +128,16 @@ def test_the_preview_of_a_release_counts_the_evidence_that_then_expires(world, s
     assert hold_release(StateView(world.machine._db), "case", world.now_ms).losses == losses
 
 
-@pytest.mark.parametrize(("query", "wanted"), [
-    ({}, range(9)), ({"partner": "p1"}, (1, 3, 5, 7)), ({"name": "[05].EDI"}, (0, 5)), ({"direction": "in"}, ()),
-    ({"message_id": "<2.edi@us>", "partner": "p0", "state": "sending"}, (2,))])
+@pytest.mark.parametrize(
+    ("query", "wanted"),
+    [
+        ({}, range(9)),
+        ({"partner": "p1"}, (1, 3, 5, 7)),
+        ({"name": "[05].EDI"}, (0, 5)),
+        ({"direction": "in"}, ()),
+        ({"message_id": "<2.edi@us>", "partner": "p0", "state": "sending"}, (2,)),
+    ],
+)
 def test_a_paged_search_returns_each_match_exactly_once(scenes, store, monkeypatch, query, wanted):
     monkeypatch.setattr(messages, "MAX_SEARCHED", 3)
     numbers = [scenes.as2_message(f"{n}.edi", f"p{n % 2}") for n in range(9)]

@@ -19,13 +19,26 @@ def batch(*records, token=b"1"):
 
 
 def failed(kind="upload_failed", **fields):
-    return c.FailedOperation(kind, "quota", "it is full", **{
-        "user": "ann", "address": "192.0.2.1:5000", "session": 7, "path": "/f/a.csv", "label": "/:f/a.csv", **fields})
+    return c.FailedOperation(
+        kind,
+        "quota",
+        "it is full",
+        **{
+            "user": "ann",
+            "address": "192.0.2.1:5000",
+            "session": 7,
+            "path": "/f/a.csv",
+            "label": "/:f/a.csv",
+            **fields,
+        },
+    )
 
 
 def recorded(world):
-    return [(one["path"], one["target"], one["size"], Failure.parse(one["outcome"]).times)
-            for one in world.machine.audit.query(kind="upload_failed")]
+    return [
+        (one["path"], one["target"], one["size"], Failure.parse(one["outcome"]).times)
+        for one in world.machine.audit.query(kind="upload_failed")
+    ]
 
 
 def test_a_batch_is_recorded_once_and_needs_no_session_or_user(r):
@@ -46,15 +59,22 @@ def test_the_uploads_of_a_dead_member_or_worker_are_recorded(r, ending):
     r.put(r.ann, "old")
     r.checkpoint(r.ann, r.begin(r.ann, "f/new")["upload"], 1 << 20)
     r.begin(r.ann, "old", truncate=True)
-    r.ok({"expiry": c.ExpireMember("id-n1", r.machine.members.epoch("id-n1")), "worker": c.Logout(r.ann, "worker died"),
-          "restart": c.MemberBoot("id-n1", b"again", "1.0", r.machine.settings.level)}[ending])
+    r.ok(
+        {
+            "expiry": c.ExpireMember("id-n1", r.machine.members.epoch("id-n1")),
+            "worker": c.Logout(r.ann, "worker died"),
+            "restart": c.MemberBoot("id-n1", b"again", "1.0", r.machine.settings.level),
+        }[ending]
+    )
     assert recorded(r) == [("/f/new", "/:f/new", 1 << 20, 1), ("/old", None, None, 1)]
 
 
 @pytest.mark.parametrize("is_reported_first", [False, True])
 def test_a_failed_upload_is_recorded_once_if_its_member_both_reports_it_and_expires(r, is_reported_first):
-    commands = [c.ExpireMember("id-n1", r.machine.members.epoch("id-n1")),
-                batch(failed(upload=r.begin(r.ann, "f/a.csv")["upload"]))]
+    commands = [
+        c.ExpireMember("id-n1", r.machine.members.epoch("id-n1")),
+        batch(failed(upload=r.begin(r.ann, "f/a.csv")["upload"])),
+    ]
     for command in commands[::-1] if is_reported_first else commands:
         r.ok(command)
     assert len(recorded(r)) == 1
@@ -65,7 +85,7 @@ def test_many_lost_uploads_share_a_record_and_few_are_remembered(w, monkeypatch)
     for number in range(failures.MAX_LISTED_UPLOADS + 5):
         w.begin(w.ann, str(number))
     w.ok(c.Logout(w.ann, "worker died"))
-    assert recorded(w)[failures.MAX_LISTED_UPLOADS:] == [(None, None, None, 5)]
+    assert recorded(w)[failures.MAX_LISTED_UPLOADS :] == [(None, None, None, 5)]
     assert len(w.state()[0]["failed_uploads"]) == 3
 
 
@@ -88,8 +108,11 @@ def test_failures_trigger_only_the_rules_on_upload_failed(r):
 
 def test_a_pending_file_that_is_refused_later_is_a_failed_upload(r):
     r.rule("scan", on=[INSPECT], hold=True)
-    r.ok(c.ScreenedPublish(r.ann, r.begin(r.ann, "f/a")["upload"], content(9), r.placement, "", c.Attrs(), 0, False,
-                           Verdict()))
+    r.ok(
+        c.ScreenedPublish(
+            r.ann, r.begin(r.ann, "f/a")["upload"], content(9), r.placement, "", c.Attrs(), 0, False, Verdict()
+        )
+    )
     r.ok(c.HeldVerdict(r.index, Verdict(rule="scan", reason="a virus")))
     assert r.kinds()[-2:] == ["inspect", "upload_failed"] and recorded(r) == [("/f/a", "/:f/a", 9, 1)]
     assert (r.last()["session"], r.last()["outcome"]) == (r.ann, "scan result: the file is refused: a virus")
@@ -105,8 +128,17 @@ def test_a_login_records_its_client_and_is_the_last_login_until_the_user_is_remo
     ann = r.machine.users.get("ann")
     r.do("grant user ann", folder="g", at="/own", path="/", rights="all", subdirectory="/{user}")
     r.now_ms += 5000
-    session = r.ok(c.ClientLogin("id-n1", r.machine.members.epoch("id-n1"), "ann", "192.0.2.7:9", "password",
-                                 ann.credential, client="SSH-2.0-\x1b[2J" + "x" * 300))["session"]
+    session = r.ok(
+        c.ClientLogin(
+            "id-n1",
+            r.machine.members.epoch("id-n1"),
+            "ann",
+            "192.0.2.7:9",
+            "password",
+            ann.credential,
+            client="SSH-2.0-\x1b[2J" + "x" * 300,
+        )
+    )["session"]
     login, client, subdirectory = r.machine.audit.query(after_index=session - 1)
     assert (login["kind"], client["kind"], client["session"]) == ("login", "client", session)
     assert client["target"].startswith(r"SSH-2.0-\u001b[2Jxx") and len(client["target"]) == 128

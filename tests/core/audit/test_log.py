@@ -38,7 +38,17 @@ def busy(world: World) -> World:
 def test_every_change_login_and_open_has_its_record_in_log_order(busy: World) -> None:
     records = busy.machine.audit.query(user="ann")
     assert [r["kind"] for r in records] == [
-        "login", "mkdir", "open", "publish", "open", "read_end", "rename", "remove", "rmdir", "logout"]
+        "login",
+        "mkdir",
+        "open",
+        "publish",
+        "open",
+        "read_end",
+        "rename",
+        "remove",
+        "rmdir",
+        "logout",
+    ]
     indexes = [r["index"] for r in busy.machine.audit.query()]
     assert indexes == sorted(indexes)
     assert {r["kind"] for r in busy.machine.audit.query()} <= set(KINDS)
@@ -55,7 +65,12 @@ def test_each_admin_command_is_recorded(world: World) -> None:
     world.ok(c.UserRemove("ann"))
     records = world.machine.audit.query()[before:]
     assert [r["target"].split(":")[0].split(" SHA")[0] for r in records] == [
-        "user add ann", "user set ann", "user key add ann", "user key remove ann", "user remove ann"]
+        "user add ann",
+        "user set ann",
+        "user key add ann",
+        "user key remove ann",
+        "user remove ann",
+    ]
 
 
 def test_rejected_and_retried_commands_leave_no_record(world: World) -> None:
@@ -78,8 +93,25 @@ def test_anyone_can_check_the_chain_from_an_export(busy: World) -> None:
     assert busy.machine.audit.verify() is None
 
 
-@pytest.mark.parametrize("column", ["time", "kind", "user", "path", "target", "member", "address", "session", "size",
-                                    "digest", "outcome", "hash", "idx", "n"])
+@pytest.mark.parametrize(
+    "column",
+    [
+        "time",
+        "kind",
+        "user",
+        "path",
+        "target",
+        "member",
+        "address",
+        "session",
+        "size",
+        "digest",
+        "outcome",
+        "hash",
+        "idx",
+        "n",
+    ],
+)
 def test_a_changed_record_is_found(busy: World, column: str) -> None:
     audit, db = busy.machine.audit, busy.machine._db
     victim = audit.query(kind="publish")[0]["index"]
@@ -102,8 +134,11 @@ def test_removed_added_and_swapped_records_are_found(busy: World) -> None:
         assert audit.verify() == expected
         db.execute(f"INSERT INTO audit VALUES ({','.join('?' * len(row))})", row)
         assert audit.verify() is None
-    db.execute("INSERT INTO audit SELECT idx, n + 1, time, kind, user, path, target, member, address, session, size, "
-               "digest, outcome, hash FROM audit WHERE idx = ?", (indexes[2],))
+    db.execute(
+        "INSERT INTO audit SELECT idx, n + 1, time, kind, user, path, target, member, address, session, size, "
+        "digest, outcome, hash FROM audit WHERE idx = ?",
+        (indexes[2],),
+    )
     assert audit.verify() == indexes[2]
 
 

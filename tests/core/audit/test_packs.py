@@ -55,9 +55,20 @@ def pack(world, *sizes):
 
 def answers(world):
     log, now = world.log, world.now_ms
-    for given, limit in product((
-            {}, {"user": "zoë"}, {"kind": "read_end"}, {"contains": 'Ü "%.csv'}, {"contains": "ü"}, {"before": 30},
-            {"contains": "ann"}, {"since": now - 4000, "until": now - 1000}, {"since": now}), (1, 7, 1000)):
+    for given, limit in product(
+        (
+            {},
+            {"user": "zoë"},
+            {"kind": "read_end"},
+            {"contains": 'Ü "%.csv'},
+            {"contains": "ü"},
+            {"before": 30},
+            {"contains": "ann"},
+            {"since": now - 4000, "until": now - 1000},
+            {"since": now},
+        ),
+        (1, 7, 1000),
+    ):
         yield [log.page(AuditQuery(**given), limit, newest=newest) for newest in (False, True)]
         yield log.search(**given, limit=limit)
     yield [log.query(after_index=index, path='Ü "%.CSV', limit=1) for index in range(log.last_index)]
@@ -84,8 +95,13 @@ def test_merkle_roots_and_proofs_span_all_packs(world, monkeypatch):
         for size in (count, len(leaves)):
             found, proofs = prove(world.log, size, record["index"])
             assert found == root(leaves[:size])
-            assert {climb(leaf_of(bytes.fromhex(one["salt"]), line_of([one["record"][name] for name in FIELDS])),
-                          [(side, bytes.fromhex(text)) for side, text in one["siblings"]]) for one in proofs} == {found}
+            assert {
+                climb(
+                    leaf_of(bytes.fromhex(one["salt"]), line_of([one["record"][name] for name in FIELDS])),
+                    [(side, bytes.fromhex(text)) for side, text in one["siblings"]],
+                )
+                for one in proofs
+            } == {found}
 
 
 def test_a_member_that_applies_all_in_one_batch_has_the_same_state(world, tmp_path):

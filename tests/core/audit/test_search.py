@@ -15,14 +15,19 @@ def test_a_paged_search_returns_each_match_exactly_once(tmp_path, monkeypatch):
         world.ok(c.LoginRefused("id-n1", tuple((f"Host{number}", f"u{n}", "wrong", 1) for n in range(number % 4))))
     assert log.search(contains="Host_") == log.search(contains="%") == ([], None), "no patterns"
     for step, limit, user, text, (since, until) in product(
-            (1, 7, 1000), (1, 5), (None, "u2"), ("", "hOST1"), ((0, 99), (10, 30), (99, 100))):
+        (1, 7, 1000), (1, 5), (None, "u2"), ("", "hOST1"), ((0, 99), (10, 30), (99, 100))
+    ):
         monkeypatch.setattr(audit, "SEARCH_ENTRIES", step)
         found, before = [], 1 << 40
         while before is not None:
-            records, before = log.search(user=user, contains=text, since=began + since, until=began + until,
-                                         before=before, limit=limit)
+            records, before = log.search(
+                user=user, contains=text, since=began + since, until=began + until, before=before, limit=limit
+            )
             assert len({record["index"] for record in records}) <= min(step, limit)
             found += records
-        assert found[::-1] == [record for record in log.query(user=user, since_ms=began + since, until_ms=began + until)
-                               if text.lower() in (record["address"] or "").lower()]
+        assert found[::-1] == [
+            record
+            for record in log.query(user=user, since_ms=began + since, until_ms=began + until)
+            if text.lower() in (record["address"] or "").lower()
+        ]
         assert bool(found) == (since < 99)

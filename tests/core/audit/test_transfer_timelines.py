@@ -1,5 +1,4 @@
-"""The transfer index makes one row of each upload and download, and follows each file. Real commands write the records.
-"""
+"""The transfer index makes one row of each upload and download, and follows each file. Real commands write the records."""
 
 import pytest
 
@@ -41,12 +40,29 @@ at_both_levels = pytest.mark.parametrize("w", [FULL_BACKUPS, FULL_BACKUPS + 1], 
 # --- rows ------------------------------------------------------------------------------------------------------------
 def test_a_transfer_shows_its_user_file_and_client(w):
     user = w.machine.users.get("ann")
-    session = w.ok(c.ClientLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.7:1", "publickey",
-                                 user.credential, client="SSH-2.0-WinSCP"))["session"]
+    session = w.ok(
+        c.ClientLogin(
+            "id-n1",
+            w.machine.members.epoch("id-n1"),
+            "ann",
+            "192.0.2.7:1",
+            "publickey",
+            user.credential,
+            client="SSH-2.0-WinSCP",
+        )
+    )["session"]
     w.send("f/d/a.csv", 7, session)
     (one,) = w.transfers()
     assert (one.id, one.time_ms, one.user, one.name, one.path, one.location, one.size, one.digest) == (
-        str(w.index), w.now_ms, "ann", "a.csv", "/f/d/a.csv", "/:f/d/a.csv", 7, digest(7))
+        str(w.index),
+        w.now_ms,
+        "ann",
+        "a.csv",
+        "/f/d/a.csv",
+        "/:f/d/a.csv",
+        7,
+        digest(7),
+    )
     assert (one.address, one.client, one.member, one.session) == ("192.0.2.7:1", "SSH-2.0-WinSCP", "id-n1", session)
     assert w.timeline(0).steps[0].text == "Uploaded to /:f/d/a.csv (7 B) by ann from 192.0.2.7:1 with SSH-2.0-WinSCP"
 
@@ -111,7 +127,7 @@ def test_the_records_of_one_failure_are_one_row(w, is_report_first):
     w.rule(on=("inspect",), names="*.exe")
 
     def both(name, reason, other):
-        for step in (lambda: w.report(f"/{name}", reason, label=f"/:{name}"), other)[::1 if is_report_first else -1]:
+        for step in (lambda: w.report(f"/{name}", reason, label=f"/:{name}"), other)[:: 1 if is_report_first else -1]:
             step()
 
     upload = w.begin(w.ann, "f/cut")["upload"]
@@ -123,10 +139,15 @@ def test_the_records_of_one_failure_are_one_row(w, is_report_first):
     w.report("/f/a.exe", "scan result", times=3, label="/:f/a.exe")
     w.report("/f/a.exe", "quota", label="/:f/a.exe")
     assert w.rows(failed=True) == [
-        "upload /:f/cut failed connection lost", "upload /:g/kept failed retention",
-        *["upload /:f/a.exe failed scan result"] * 3, "upload /:f/a.exe failed quota"]
+        "upload /:f/cut failed connection lost",
+        "upload /:g/kept failed retention",
+        *["upload /:f/a.exe failed scan result"] * 3,
+        "upload /:f/a.exe failed quota",
+    ]
     assert [(one.detail, one.times) for one in w.transfers(name="*.exe")][1:3] == [
-        ("refused by r: a virus", 1), ("the detail", 1)]
+        ("refused by r: a virus", 1),
+        ("the detail", 1),
+    ]
 
 
 def test_the_late_report_of_a_failure_does_not_swallow_the_next_attempt(w):
@@ -142,7 +163,9 @@ def test_failures_that_share_a_record_share_a_row(w):
     w.report(None, "permission", times=40)
     w.report("/secret", "permission", "download_failed")
     assert [(one.kind, one.location, one.times) for one in w.transfers()] == [
-        ("upload", "", 40), ("download", "/ann/secret", 1)]
+        ("upload", "", 40),
+        ("download", "/ann/secret", 1),
+    ]
     assert w.timeline(0).steps[0].text == "40 uploads by ann from 192.0.2.1:5000 failed: permission: the detail"
 
 
@@ -164,8 +187,11 @@ def test_an_interrupted_upload_refers_to_its_resume_or_expires(w):
     w.publish(session, w.begin(session, "a")["upload"])
     w.now_ms += EXPIRE_AFTER_MS + 1
     w.login()
-    assert w.rows() == ["upload /ann/a failed connection lost", "upload /ann/b failed connection lost",
-                        "upload /ann/a ok"]
+    assert w.rows() == [
+        "upload /ann/a failed connection lost",
+        "upload /ann/b failed connection lost",
+        "upload /ann/a ok",
+    ]
     first, second, resume = w.transfers()
     assert second.id == f"{first.id}.2"
     assert (w.timeline(0).steps[-1].transfer, w.timeline(2).steps[-1].transfer) == (resume.id, first.id)
@@ -196,13 +222,28 @@ def test_a_pending_upload_keeps_its_id_whatever_becomes_of_it(w):
     w.ok(c.Logout(w.ann, "closed"))
     w.now_ms += 1000 * HOUR
     w.ok(w.move("f/d", "f/moved", w.bob))
-    for command in (HeldVerdict(a, good), HeldDecide(d, True, "root"), HeldDecide(e, False, "root"),
-                    HeldVerdict(b, BAD)):
+    for command in (
+        HeldVerdict(a, good),
+        HeldDecide(d, True, "root"),
+        HeldDecide(e, False, "root"),
+        HeldVerdict(b, BAD),
+    ):
         w.ok(command)
     assert [(int(one.id), one.result, one.reason) for one in w.transfers()] == [
-        (a, "ok", ""), (b, "failed", "scan result"), (d, "ok", ""), (e, "failed", "scan result")]
-    assert w.story(0) == ["uploaded /:f/a.part", "scanned /:f/a.part pending", "renamed /:f/a",
-                          "scanned /:f/a retrying", "scanned /:f/a", "uploaded /:f/a", ["/:f/a"]]
+        (a, "ok", ""),
+        (b, "failed", "scan result"),
+        (d, "ok", ""),
+        (e, "failed", "scan result"),
+    ]
+    assert w.story(0) == [
+        "uploaded /:f/a.part",
+        "scanned /:f/a.part pending",
+        "renamed /:f/a",
+        "scanned /:f/a retrying",
+        "scanned /:f/a",
+        "uploaded /:f/a",
+        ["/:f/a"],
+    ]
     assert [w.timeline(number).locations for number in (1, 2, 3)] == [[f"/:g/{w.index}-ann-b"], ["/:f/moved/c"], []]
 
 
@@ -223,7 +264,10 @@ def test_the_verdict_at_close_or_at_the_final_rename_is_a_step(w):
     assert w.rows(name="*.csv") == ["upload /:f/a.csv ok", "upload /:f/b.csv.filepart failed scan result"]
     assert w.story(0) == ["uploaded /:f/a.csv", "scanned /:f/a.csv", ["/:f/a.csv"]]
     assert [(step.step, step.state) for step in w.timeline(1).steps] == [
-        ("uploaded", "ok"), ("scanned", "failed"), ("deleted", "failed")]
+        ("uploaded", "ok"),
+        ("scanned", "failed"),
+        ("deleted", "failed"),
+    ]
 
 
 # --- downloads -------------------------------------------------------------------------------------------------------
@@ -236,9 +280,14 @@ def test_each_download_has_its_own_result_and_refers_to_the_upload_that_it_read(
     w.report("/f/a", "connection lost", "download_failed", label="/:f/a")
     old, _, whole, lost = w.transfers()
     assert [(one.id, one.user, one.size, one.result, one.reason) for one in (whole, lost)] == [
-        (str(w.index - 1), "bob", 100, "ok", ""), (f"{w.index - 1}.2", "ann", 100, "failed", "connection lost")]
-    assert w.story(whole) == w.story(old) == [
-        "uploaded /:f/a", "downloaded /:f/a", "downloaded /:f/a failed", "replaced /:f/a", []]
+        (str(w.index - 1), "bob", 100, "ok", ""),
+        (f"{w.index - 1}.2", "ann", 100, "failed", "connection lost"),
+    ]
+    assert (
+        w.story(whole)
+        == w.story(old)
+        == ["uploaded /:f/a", "downloaded /:f/a", "downloaded /:f/a failed", "replaced /:f/a", []]
+    )
     assert [step.transfer for step in w.timeline(whole).steps[:3]] == [old.id, whole.id, lost.id]
 
 
@@ -250,7 +299,10 @@ def test_a_download_in_segments_is_one_row_and_a_resume_is_a_second(w):
     w.fetch("a", ending="lost", part=(0, 60))
     w.fetch("a", part=(60, 100))
     assert w.rows(kind="download") == [
-        "download /ann/a ok", "download /ann/a failed connection lost", "download /ann/a ok"]
+        "download /ann/a ok",
+        "download /ann/a failed connection lost",
+        "download /ann/a ok",
+    ]
 
 
 def test_a_download_whose_interruption_is_noticed_after_its_resume_is_one_row(w):
@@ -301,8 +353,16 @@ def test_a_file_is_followed_across_users_directories_and_links(w):
     w.ok(w.move("f/y", "mine"))
     w.fetch("mine/b")
     assert w.story(0) == [
-        "uploaded /:f/d/a", "downloaded /:f/d/a", "moved /:f/d/x/b", "moved /:f/y/b", "copied /:f/c", "deleted /:f/c",
-        "moved /ann/mine/b", "downloaded /ann/mine/b", ["/ann/mine/b"]]
+        "uploaded /:f/d/a",
+        "downloaded /:f/d/a",
+        "moved /:f/d/x/b",
+        "moved /:f/y/b",
+        "copied /:f/c",
+        "deleted /:f/c",
+        "moved /ann/mine/b",
+        "downloaded /ann/mine/b",
+        ["/ann/mine/b"],
+    ]
     assert bool(w.machine.audit.query(kind=LOCATIONS)) == (w.machine.settings.level > FULL_BACKUPS)
 
 
@@ -327,8 +387,11 @@ def test_a_user_or_folder_that_is_created_again_inherits_no_files(w):
     for name in ("a", "g/a"):
         w.send(name, session=w.login("bob"))
     assert [w.story(number) for number in range(4)] == [
-        ["uploaded /bob/a", "deleted /bob/a", []], ["uploaded /:g/a", "deleted /:g/a", []],
-        ["uploaded /bob/a", ["/bob/a"]], ["uploaded /:g/a", ["/:g/a"]]]
+        ["uploaded /bob/a", "deleted /bob/a", []],
+        ["uploaded /:g/a", "deleted /:g/a", []],
+        ["uploaded /bob/a", ["/bob/a"]],
+        ["uploaded /:g/a", ["/:g/a"]],
+    ]
 
 
 def test_trash_restore_archive_and_expiry_are_steps(w):
@@ -339,8 +402,16 @@ def test_trash_restore_archive_and_expiry_are_steps(w):
     w.send("f/a", 11)
     w.ok(FileRestore("/:f/a", to="/:f/b", actor="root"))
     w.wait(10 * HOUR)
-    assert w.story(0) == ["uploaded /:f/a", "deleted /:f/a", "deleted /:f/a", "restored /:f/b", "expired /:f/a",
-                          "expired /:g/b", "expired /:g/b", []]
+    assert w.story(0) == [
+        "uploaded /:f/a",
+        "deleted /:f/a",
+        "deleted /:f/a",
+        "restored /:f/b",
+        "expired /:f/a",
+        "expired /:g/b",
+        "expired /:g/b",
+        [],
+    ]
     assert "can be restored" in w.timeline(0).steps[2].text
     assert w.story(1) == ["uploaded /:f/a", "expired /:g/a", "expired /:g/a", []]
 
@@ -362,15 +433,24 @@ def test_delivery_is_the_worst_state_of_the_events_until_a_retry_succeeds(w):
     w.rule("two")
     w.send("a")
     states = []
-    for step in (lambda: w.attempt(2), lambda: w.attempt(1, "HTTP 503", 1000), lambda: w.attempt(1, "HTTP 500"),
-                 lambda: w.ok(EventRetry((1,))), lambda: w.attempt(1), lambda: w.attempt(1)):
+    for step in (
+        lambda: w.attempt(2),
+        lambda: w.attempt(1, "HTTP 503", 1000),
+        lambda: w.attempt(1, "HTTP 500"),
+        lambda: w.ok(EventRetry((1,))),
+        lambda: w.attempt(1),
+        lambda: w.attempt(1),
+    ):
         step()
         states.append((w.transfers()[0].delivery, len(w.rows(failed=True))))
     assert states == [("done", 0), ("retrying", 0), ("failed", 1), ("failed", 1), ("", 0), ("done", 0)]
     step = w.timeline(0).steps[2]
     assert (step.rule, step.event, step.state, step.text) == (
-        "one", 1, "retrying",
-        "Rule one, action 1 of 2, attempt 1: webhook https://erp failed and will be retried: HTTP 503")
+        "one",
+        1,
+        "retrying",
+        "Rule one, action 1 of 2, attempt 1: webhook https://erp failed and will be retried: HTTP 503",
+    )
 
 
 def test_decryption_moves_and_chained_rules_belong_to_the_upload(w):
@@ -383,8 +463,13 @@ def test_decryption_moves_and_chained_rules_belong_to_the_upload(w):
     w.attempt(2, "HTTP 500")
     w.fetch("g/a.csv", w.bob)
     assert [step for step in w.story(0) if "action" not in step] == [
-        "uploaded /ann/a.pgp", "copied /:f/a.csv", "deleted /ann/a.pgp", "moved /:g/a.csv", "downloaded /:g/a.csv",
-        ["/:g/a.csv"]]
+        "uploaded /ann/a.pgp",
+        "copied /:f/a.csv",
+        "deleted /ann/a.pgp",
+        "moved /:g/a.csv",
+        "downloaded /:g/a.csv",
+        ["/:g/a.csv"],
+    ]
     assert [step.rule for step in w.timeline(0).steps if step.step == "action"] == ["decrypt"] * 2 + ["forward"] * 2
     assert w.timeline(0).steps[1].text == "Converted to /:f/a.csv (30 B) by rule decrypt"
     assert [one.delivery for one in w.transfers()] == ["failed", ""]
@@ -398,7 +483,9 @@ def test_a_late_action_belongs_to_the_upload_that_caused_it_and_not_to_the_newer
     w.ok(w.move("f/d", "f/e"))
     w.attempt(2, "HTTP 500")
     assert [(one.delivery, w.timeline(one).locations) for one in w.transfers()] == [
-        ("done", ["/:g/a"]), ("failed", ["/:f/e/a.pgp"])]
+        ("done", ["/:g/a"]),
+        ("failed", ["/:f/e/a.pgp"]),
+    ]
 
 
 def test_unpacked_files_belong_to_their_archive_although_it_was_replaced(w):

@@ -60,9 +60,18 @@ def test_a_target_of_level_12_verifies_no_content_until_that_is_turned_on():
     assert target(world).verified_ms == world.now_ms
 
 
-@pytest.mark.parametrize("name, settings", [
-    ("a.b", SETTINGS.encode()), ("", SETTINGS.encode()), ("x", "[]"), ("x", "{"), ("x", '{"location": "/"}'),
-    ("x", replace(SETTINGS, keep={"yearly": 1}).encode()), ("x", replace(SETTINGS, append_only=True).encode())])
+@pytest.mark.parametrize(
+    "name, settings",
+    [
+        ("a.b", SETTINGS.encode()),
+        ("", SETTINGS.encode()),
+        ("x", "[]"),
+        ("x", "{"),
+        ("x", '{"location": "/"}'),
+        ("x", replace(SETTINGS, keep={"yearly": 1}).encode()),
+        ("x", replace(SETTINGS, append_only=True).encode()),
+    ],
+)
 def test_a_malformed_target_is_refused(world, name, settings):
     assert world.refused(c.BackupTargetSet(name, 0, settings, b"")) == Code.INVALID
 
@@ -111,7 +120,10 @@ def test_an_error_stays_until_a_job_of_its_kind_succeeds(world):
     world.ok(c.BackupEnd(begin(world), 1, "the target is full"))
     world.ok(c.BackupEnd(begin(world, "prune"), 1))
     assert (target(world).error, target(world).failed_runs, target(world).good_snapshot) == (
-        "the target is full", 1, "s1")
+        "the target is full",
+        1,
+        "s1",
+    )
     world.ok(c.BackupEnd(begin(world), 1, good_snapshot="s2", good_ms=6))
     assert (target(world).error, target(world).failed_runs, target(world).failures) == ("", 0, 1)
 

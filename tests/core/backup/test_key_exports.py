@@ -55,7 +55,10 @@ def test_an_export_from_a_member_that_missed_the_rotation_replaces_no_current_on
     world.ok(c.KeyExported(ME, ("first",), 3000))
     assert export_state(world.machine.settings) == "current"
     assert [record["target"] for record in world.machine.audit.query(kind="admin")][-3:] == [
-        "key export: first (outdated)", "key export: k2", "key export: first (outdated)"]
+        "key export: first (outdated)",
+        "key export: k2",
+        "key export: first (outdated)",
+    ]
 
 
 def test_a_cluster_that_never_exported_is_warned_only_about_a_backup_file(world: World) -> None:

@@ -33,12 +33,18 @@ async def test_a_miss_is_recorded_triggers_matching_rules_and_is_resolved_by_a_l
     await x.at("02 06:01")
     assert (await x.shown())["state"] == "missed"
     await x.send("02 07:30", "f/b.csv")
-    texts = ["*.csv from ann in /:f did not arrive by 2027-03-02 06:00 UTC",
-             "/:f/b.csv from ann arrived 1 hour 30 minutes late (miss 1)"]
+    texts = [
+        "*.csv from ann in /:f did not arrive by 2027-03-02 06:00 UTC",
+        "/:f/b.csv from ann arrived 1 hour 30 minutes late (miss 1)",
+    ]
     assert [(one["user"], one["target"], one["outcome"]) for one in x.machine.audit.query(kind="expectation")] == [
-        ("ann", "e", f"missed: {texts[0]}"), ("ann", "e", f"resolved: {texts[1]}")]
+        ("ann", "e", f"missed: {texts[0]}"),
+        ("ann", "e", f"resolved: {texts[1]}"),
+    ]
     assert [(one.rule, one.facts["event"], one.facts["detail"]) for one in x.machine.events.page()][::-1] == [
-        ("all", "file-missed", f"e: {texts[0]}"), ("all", "file-late", f"e: {texts[1]}")]
+        ("all", "file-missed", f"e: {texts[0]}"),
+        ("all", "file-late", f"e: {texts[1]}"),
+    ]
     await x.at("03 06:01")
     assert x.misses() == ["02 resolved", "03 open"], "the late file does not also satisfy the next deadline"
 
@@ -52,7 +58,8 @@ async def test_the_commit_time_decides_and_not_the_time_of_the_check(x):
     x.upload("f/b")
     await x.at("01 09:00")
     assert [(miss.name, miss.state, miss.resolved_ms) for miss in x.machine.expectations.history.page()] == [
-        ("b", "resolved", moment("01 06:00") + 1)]
+        ("b", "resolved", moment("01 06:00") + 1)
+    ]
 
 
 async def test_a_miss_fires_once_across_leaders_and_a_clock_that_steps_back(x):
@@ -80,12 +87,15 @@ async def test_deadlines_continue_after_a_clock_was_a_year_ahead(x):
     await x.at("01 12:00")
     await x.send("02 05:00", "f/a")
     await x.send("03 07:00", "f/b")
-    assert [miss.state for miss in x.machine.expectations.history.page(since_ms=moment("02 00:00"),
-                                                                       until_ms=moment("09 00:00"))] == ["resolved"]
+    assert [
+        miss.state
+        for miss in x.machine.expectations.history.page(since_ms=moment("02 00:00"), until_ms=moment("09 00:00"))
+    ] == ["resolved"]
 
 
-@pytest.mark.parametrize("days", [("2027-03-27", "2027-03-28", "2027-03-29"),
-                                  ("2027-10-30", "2027-10-31", "2027-11-01")])
+@pytest.mark.parametrize(
+    "days", [("2027-03-27", "2027-03-28", "2027-03-29"), ("2027-10-30", "2027-10-31", "2027-11-01")]
+)
 async def test_a_skipped_or_repeated_time_is_missed_once(x, days):
     await x.at(f"{days[0]} 12:00")
     await x.expect(by="02:30", zone="Europe/Berlin")
@@ -156,8 +166,9 @@ async def test_only_distinct_files_of_sufficient_size_within_the_window_count(x)
         await x.send("01 05:00", f"f/{name}", size)
     await x.send("01 07:00", "f/a")
     await x.send("01 07:00", "f/b")
-    assert x.last_miss().text == ("only 1 of 3 files * in /:f arrived by 2027-03-01 06:00 UTC; /:f/small has only 9 "
-                                  "bytes")
+    assert x.last_miss().text == (
+        "only 1 of 3 files * in /:f arrived by 2027-03-01 06:00 UTC; /:f/small has only 9 bytes"
+    )
     assert x.misses() == ["01 open"]
     await x.send("02 03:00", "f/c")
     assert x.misses() == ["01 resolved"], "a file is late until the next window opens"
@@ -207,7 +218,9 @@ async def test_after_a_dismissal_the_next_file_counts_for_the_next_deadline(x):
     await x.expect()
     await x.at("01 06:01")
     assert [await x.api.do("POST", f"{V1}/misses/dismiss", {"id": 1}) for _ in range(2)] == [
-        {"dismissed": 1}, {"dismissed": 0}]
+        {"dismissed": 1},
+        {"dismissed": 0},
+    ]
     assert x.refused(c.MissDismiss((2,))) == Code.NOT_FOUND
     x.upload("f/a")
     assert x.misses() == ["01 dismissed"] and x.arrived() == 1
@@ -233,8 +246,13 @@ async def test_a_file_arrives_once_with_its_final_name_in_the_folder(x):
     for name in ("f/d/a.filepart", "f/b", "f/dd", "c"):
         x.upload(name)
     assert x.arrived() == 0
-    for count, source, target in ((1, "f/d/a.filepart", "f/d/a"), (2, "f/b", "f/d/b"), (2, "f/d/b", "f/d/b2"),
-                                  (2, "f/d/a", "f/a"), (2, "f/a", "f/d/a")):
+    for count, source, target in (
+        (1, "f/d/a.filepart", "f/d/a"),
+        (2, "f/b", "f/d/b"),
+        (2, "f/d/b", "f/d/b2"),
+        (2, "f/d/a", "f/a"),
+        (2, "f/a", "f/d/a"),
+    ):
         x.ok(x.move(source, target))
         assert x.arrived() == count, (source, target)
     x.ok(c.Mkdir(x.ann, path("batch")))
@@ -307,7 +325,8 @@ async def test_a_file_delivered_by_a_rule_counts_only_where_its_source_did_not(x
 async def test_an_expectation_outlives_its_user_and_folder_and_says_so(x):
     await x.expect(user="ann")
     assert dependents(StateView(x.machine._db), "user", "ann", False) == [
-        "Expectation e names user ann; without that user, it misses every deadline."]
+        "Expectation e names user ann; without that user, it misses every deadline."
+    ]
     x.do("remove user ann", force=True)
     await x.at("01 06:01")
     assert (await x.shown())["problems"] == ["user ann does not exist, so it misses every deadline"]
@@ -354,7 +373,8 @@ async def test_an_uncollected_file_is_followed_and_only_its_uploader_can_withdra
     assert [miss.text for miss in x.machine.expectations.history.page()][::-1] == [
         "/:g/archived from ann was not collected within 1 hour",
         "/:f/deleted from ann was not collected within 1 hour, and has been deleted",
-        "/:f/overwritten from ann was not collected within 1 hour"]
+        "/:f/overwritten from ann was not collected within 1 hour",
+    ]
 
 
 async def test_a_download_after_the_period_is_late_even_if_the_leader_has_not_checked(x):

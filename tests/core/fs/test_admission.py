@@ -146,14 +146,38 @@ def delivery(verb, w):
 
 
 def imported(w):
-    return c.ImportEntry(w.tree, (b"x.exe",), FILE, 0o644, 1, 1, "stamp", 20, "d", has_content=True, manifest=CONTENT,
-                         placement=w.placement)
+    return c.ImportEntry(
+        w.tree,
+        (b"x.exe",),
+        FILE,
+        0o644,
+        1,
+        1,
+        "stamp",
+        20,
+        "d",
+        has_content=True,
+        manifest=CONTENT,
+        placement=w.placement,
+    )
 
 
 def restore(w):
     old = w.stat(TARGET) if w.names("g") else {"id": 0, "version": 0}
-    return c.RestorePut(w.tree, f"/:{TARGET}", f"/:{TARGET}", FILE, 0o644, 1, w.machine.users.get("ann").uid, CONTENT,
-                        placement=w.placement, inode=old["id"], inode_version=old["version"], may_destroy=True)
+    return c.RestorePut(
+        w.tree,
+        f"/:{TARGET}",
+        f"/:{TARGET}",
+        FILE,
+        0o644,
+        1,
+        w.machine.users.get("ann").uid,
+        CONTENT,
+        placement=w.placement,
+        inode=old["id"],
+        inode_version=old["version"],
+        may_destroy=True,
+    )
 
 
 def recall(w):
@@ -180,15 +204,36 @@ def rollback(w):
 
 
 WAYS = {
-    origins.UPLOAD: (set(origins.POLICIES), [upload, overwrite, inline, partial(inline, goes_on=True), staged,
-                                             resumable, server_side_copy, own_trash, visitor, pull]),
+    origins.UPLOAD: (
+        set(origins.POLICIES),
+        [
+            upload,
+            overwrite,
+            inline,
+            partial(inline, goes_on=True),
+            staged,
+            resumable,
+            server_side_copy,
+            own_trash,
+            visitor,
+            pull,
+        ],
+    ),
     origins.MOVE: (set(origins.POLICIES), [move]),
     origins.RELEASE: ({RIGHTS, SIZE, QUOTA, INSPECTION}, [release]),
     origins.UNZIP: ({ALLOWED_NAMES, EXCLUDED_NAMES, SIZE, QUOTA, INSPECTION}, [partial(result, "unzip")]),
-    origins.CONVERSION: ({EXCLUDED_NAMES, SIZE, QUOTA, INSPECTION},
-                         [partial(result, "decrypt"), partial(result, "command")]),
-    origins.DELIVERY: ({QUOTA, INSPECTION}, [partial(result, "zip"), partial(result, "encrypt"),
-                                             *(partial(delivery, verb) for verb in ("copy", "move", "rename"))]),
+    origins.CONVERSION: (
+        {EXCLUDED_NAMES, SIZE, QUOTA, INSPECTION},
+        [partial(result, "decrypt"), partial(result, "command")],
+    ),
+    origins.DELIVERY: (
+        {QUOTA, INSPECTION},
+        [
+            partial(result, "zip"),
+            partial(result, "encrypt"),
+            *(partial(delivery, verb) for verb in ("copy", "move", "rename")),
+        ],
+    ),
     origins.IMPORT: ({QUOTA, INSPECTION}, [imported, lambda w: replace(imported(w), placement=None, stored=bytes(20))]),
     origins.RESTORE: ({QUOTA, INSPECTION}, [restore]),
     origins.RECALL: ({QUOTA, INSPECTION}, [recall]),
@@ -257,37 +302,50 @@ def test_below_level_14_each_write_path_is_refused_as_in_the_released_version(tm
 
 
 def test_content_is_written_and_origins_are_declared_in_only_one_module_each():
-    writes = re.compile(r"INTO inodes|UPDATE inodes SET (?:(?!WHERE).)*(?:\b(?:size|ids|depth|digest) ?=|\{)"
-                        r"|add_inode\(FILE|\.set\(.*\bids=|\bOrigin\(")
+    writes = re.compile(
+        r"INTO inodes|UPDATE inodes SET (?:(?!WHERE).)*(?:\b(?:size|ids|depth|digest) ?=|\{)"
+        r"|add_inode\(FILE|\.set\(.*\bids=|\bOrigin\("
+    )
     core = Path(raftmft.__file__).parent / "core"
     texts = {file.relative_to(core).as_posix(): file.read_text() for file in core.rglob("*.py")}
-    found = {name: len(writes.findall(ast.unparse(ast.parse(text)))) for name, text in texts.items()
-             if re.search(r"inode|Origin|ids=", text)}
+    found = {
+        name: len(writes.findall(ast.unparse(ast.parse(text))))
+        for name, text in texts.items()
+        if re.search(r"inode|Origin|ids=", text)
+    }
     assert {name: count for name, count in found.items() if count} == {
-        "fs/admission.py": 2, "fs/origins.py": len(origins.ORIGINS) + 1,
+        "fs/admission.py": 2,
+        "fs/origins.py": len(origins.ORIGINS) + 1,
         "fs/namespace.py": 1,  # directories and symbolic links
-        "fs/name_changes.py": 1, "inspection/pending.py": 1, "fs/moves.py": 1}  # attributes and owners
+        "fs/name_changes.py": 1,
+        "inspection/pending.py": 1,
+        "fs/moves.py": 1,
+    }  # attributes and owners
 
 
-@pytest.mark.parametrize(("names", "action", "sent", "name", "is_admitted"), [
-    ("!*.exe", "decrypt", "x.exe.pgp", "x.exe", False),
-    ("!*.exe", "decrypt", "x.EXE .pgp", "2027-x.EXE ", False),
-    ("!*.exe", "decrypt", "x.exe.pgp", "x.exe.pgp-x.exe", False),
-    ("!*.exe", "decrypt", "a.pgp", "setup.exe", True),
-    ("!*.exe", "command", "x.exe.gz", "x.exe", False),
-    ("!*.tmp", "decrypt", "x.pgp", "x.tmp", True),
-    ("!*.gz", "command", "x.csv", "x.csv.gz", True),
-    ("!new-*", "decrypt", "e.pgp", "new-e", True),
-    ("!new-*,!*.exe", "decrypt", "x.exe.pgp", "new-x.exe", False),
-    ("*.pgp", "decrypt", "x.csv.pgp", "x.csv", True),
-    ("*.pgp,*.csv", "decrypt", "x.xml.pgp", "x.xml", True),
-    ("*.pgp", "unzip", "a.zip.pgp", "x.csv", True),
-    ("*.zip", "unzip", "a.zip", "x.csv", True),
-    ("a*.ZIP,*.gpg,*.filepart", "unzip", "a.zip", "x.csv", True),
-    ("*.zip,!*.exe", "unzip", "a.zip", "x.exe", False),
-    ("*.zip,*.csv", "unzip", "a.zip", "x.csv", True),
-    ("*.zip,*.csv", "unzip", "a.zip", "x.exe", False),
-    ("a*", "unzip", "a.zip", "x.csv", False)])
+@pytest.mark.parametrize(
+    ("names", "action", "sent", "name", "is_admitted"),
+    [
+        ("!*.exe", "decrypt", "x.exe.pgp", "x.exe", False),
+        ("!*.exe", "decrypt", "x.EXE .pgp", "2027-x.EXE ", False),
+        ("!*.exe", "decrypt", "x.exe.pgp", "x.exe.pgp-x.exe", False),
+        ("!*.exe", "decrypt", "a.pgp", "setup.exe", True),
+        ("!*.exe", "command", "x.exe.gz", "x.exe", False),
+        ("!*.tmp", "decrypt", "x.pgp", "x.tmp", True),
+        ("!*.gz", "command", "x.csv", "x.csv.gz", True),
+        ("!new-*", "decrypt", "e.pgp", "new-e", True),
+        ("!new-*,!*.exe", "decrypt", "x.exe.pgp", "new-x.exe", False),
+        ("*.pgp", "decrypt", "x.csv.pgp", "x.csv", True),
+        ("*.pgp,*.csv", "decrypt", "x.xml.pgp", "x.xml", True),
+        ("*.pgp", "unzip", "a.zip.pgp", "x.csv", True),
+        ("*.zip", "unzip", "a.zip", "x.csv", True),
+        ("a*.ZIP,*.gpg,*.filepart", "unzip", "a.zip", "x.csv", True),
+        ("*.zip,!*.exe", "unzip", "a.zip", "x.exe", False),
+        ("*.zip,*.csv", "unzip", "a.zip", "x.csv", True),
+        ("*.zip,*.csv", "unzip", "a.zip", "x.exe", False),
+        ("a*", "unzip", "a.zip", "x.csv", False),
+    ],
+)
 def test_the_names_of_unwrapped_files(w, names, action, sent, name, is_admitted):
     w.do("set user ann", names=names)
     outcome = w.apply(w.result(w.event(action, sent), action, name))

@@ -17,8 +17,18 @@ from tests.support.core.machine_world import content, path
 pytestmark = pytest.mark.slow
 
 UUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
-TEMPORARY = ("a.csv.filepart", "a.csv.1a2b3c4d.partial", ".in.a.csv", f"a.csv-restic-temp-{'0' * 32}", f"a.csv-{UUID}",
-             "a.csv.writing", ".a.csv", "a.csv.part", "A.CSV.TMP", f".raftmft-{'0' * 24}.part")
+TEMPORARY = (
+    "a.csv.filepart",
+    "a.csv.1a2b3c4d.partial",
+    ".in.a.csv",
+    f"a.csv-restic-temp-{'0' * 32}",
+    f"a.csv-{UUID}",
+    "a.csv.writing",
+    ".a.csv",
+    "a.csv.part",
+    "A.CSV.TMP",
+    f".raftmft-{'0' * 24}.part",
+)
 DENIED = Code.PERMISSION
 CHMOD = c.Attrs(mode=0o666)
 
@@ -170,8 +180,12 @@ def test_only_the_sender_may_finish_an_upload_and_only_while_it_is_fresh(r):
         r.put(r.ann, name, size)
 
     def steps(session):
-        return (c.SetStat(session, path("f/a"), CHMOD), OpenChecksum(session, path("f/a")),
-                c.BeginUpload(session, path("f/empty")), r.move("f/a", "f/b", session))
+        return (
+            c.SetStat(session, path("f/a"), CHMOD),
+            OpenChecksum(session, path("f/a")),
+            c.BeginUpload(session, path("f/empty")),
+            r.move("f/a", "f/b", session),
+        )
 
     assert not any(r.apply(step).ok for step in steps(r.bob))
     for step in (*steps(r.login("ann", "id-n3")), r.move("f/b", "f/a")):
@@ -186,8 +200,13 @@ def test_a_sender_cannot_withdraw_a_finished_upload_from_a_drop_box(r):
     r.put(r.ann, "f/a")
     r.put(r.ann, "f/taken")
     r.ok(r.move("f/taken", "f/taken.tmp", r.bob))
-    for command in (r.move("f/a", "f/a.tmp"), r.move("f/a", "a"), c.Remove(r.ann, path("f/a")),
-                    c.Remove(r.ann, path("f/taken.tmp")), c.BeginUpload(r.ann, path("f/a"), truncate=True)):
+    for command in (
+        r.move("f/a", "f/a.tmp"),
+        r.move("f/a", "a"),
+        c.Remove(r.ann, path("f/a")),
+        c.Remove(r.ann, path("f/taken.tmp")),
+        c.BeginUpload(r.ann, path("f/a"), truncate=True),
+    ):
         assert r.refused(command) == DENIED
     r.ok(c.Link(r.ann, path("f/a"), path("f/twin.tmp")))
     assert r.refused(c.BeginUpload(r.ann, path("f/twin.tmp"), truncate=True)) == DENIED
@@ -202,8 +221,11 @@ def test_a_sender_may_rewrite_and_remove_its_temporary_file_but_not_under_a_lega
     r.ok(HoldAdd("case", "/:f"))
     r.put(r.ann, "f/a.part", 7)
     r.put(r.ann, "f/a", 8)
-    for command in (c.Remove(r.ann, path("f/a.part")), c.BeginUpload(r.ann, path("f/a.part"), truncate=True),
-                    r.move("f/a.part", "f/a")):
+    for command in (
+        c.Remove(r.ann, path("f/a.part")),
+        c.BeginUpload(r.ann, path("f/a.part"), truncate=True),
+        r.move("f/a.part", "f/a"),
+    ):
         assert not r.apply(command).ok
     assert r.sizes("f") == {"a": 8, "a.part": 7}
 
@@ -215,12 +237,21 @@ def test_a_write_once_file_with_a_final_name_cannot_be_renamed(r):
 
 
 # --- refusals --------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize(("rights", "write_once_s", "name", "stays"), [
-    ("drop-box", 0, "a.part", False), ("all", 86_400, "a.part", False), ("drop-box", 0, "data", True),
-    ("drop-box", 0, "new_a", False), ("drop-box", 86_400, "new_a", True),
-    ("all", 0, "a.part", True), ("drop-box,overwrite", 0, "a.part", True)])
+@pytest.mark.parametrize(
+    ("rights", "write_once_s", "name", "stays"),
+    [
+        ("drop-box", 0, "a.part", False),
+        ("all", 86_400, "a.part", False),
+        ("drop-box", 0, "data", True),
+        ("drop-box", 0, "new_a", False),
+        ("drop-box", 86_400, "new_a", True),
+        ("all", 0, "a.part", True),
+        ("drop-box,overwrite", 0, "a.part", True),
+    ],
+)
 def test_a_refused_final_rename_deletes_a_temporary_file_that_cannot_be_renamed_again(
-        r, rights, write_once_s, name, stays):
+    r, rights, write_once_s, name, stays
+):
     r.limit(rights)
     r.policy(write_once_s=write_once_s, versions=1)
     r.rule(on=["delete"])
@@ -249,8 +280,10 @@ def test_a_pending_temporary_file_is_deleted_if_its_final_rename_is_refused(r):
 
 
 @pytest.mark.parametrize("is_doubt", [False, True])
-@pytest.mark.parametrize(("rights", "name", "stays"), [
-    ("all", "a.filepart", False), ("drop-box", "a.upload7", False), ("all", "a.txt", True)])
+@pytest.mark.parametrize(
+    ("rights", "name", "stays"),
+    [("all", "a.filepart", False), ("drop-box", "a.upload7", False), ("all", "a.txt", True)],
+)
 def test_an_upload_that_is_not_accepted_at_its_rename_is_removed(r, rights, name, stays, is_doubt):
     r.limit(rights)
     r.rule("scan", on=["inspect"], names="*.csv", quarantine="g")

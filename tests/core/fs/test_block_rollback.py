@@ -26,8 +26,12 @@ def cut(r, ftp, name="f/a", **flags):
 def references(r):
     """The kind and size of everything that the sweep, repair and backups keep."""
     contents = r.machine.browser.contents
-    return sorted((one.kind.name, one.manifest.size) for found in contents.manifests_since(0, 100)
-                  for one in contents.references(*found, limit=10) if r.machine.browser.label(one))
+    return sorted(
+        (one.kind.name, one.manifest.size)
+        for found in contents.manifests_since(0, 100)
+        for one in contents.references(*found, limit=10)
+        if r.machine.browser.label(one)
+    )
 
 
 def used_bytes(r):

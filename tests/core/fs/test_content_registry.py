@@ -32,10 +32,12 @@ def walk(machine, limit, between_pages=lambda: None):
 
 def clone(db, table, copies, **columns):
     """Copies the first row. `columns` are SQL, in which n counts the copies."""
-    names = [name for name, in db.execute("SELECT name FROM pragma_table_info(?)", (table,))]
-    db.execute(f"WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {copies}) "
-               f"INSERT INTO {table} SELECT {', '.join(columns.get(name, name) for name in names)} "
-               f"FROM numbers, (SELECT * FROM {table} LIMIT 1)")
+    names = [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table,))]
+    db.execute(
+        f"WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {copies}) "
+        f"INSERT INTO {table} SELECT {', '.join(columns.get(name, name) for name in names)} "
+        f"FROM numbers, (SELECT * FROM {table} LIMIT 1)"
+    )
 
 
 @pytest.mark.parametrize("level", [level.number for level in LEVELS])
@@ -53,26 +55,32 @@ def test_every_table_with_a_manifest_is_in_the_registry(world, level):
 
 @pytest.mark.parametrize("scenes", [SAFE_TRASH - 1, SAFE_TRASH], indirect=True)
 def test_each_kind_is_swept_walked_and_described(scenes):
-    assert list(scenes.all) == [kind.name for kind in content_registry.KINDS[:len(scenes.all)]]
+    assert list(scenes.all) == [kind.name for kind in content_registry.KINDS[: len(scenes.all)]]
     for name, scene in scenes.all.items():
         scene(name)
     machine, browser = scenes.machine, scenes.machine.browser
     wanted = set(referenced(machine._db))
     assert {one.ids for page in content_registry.all_contents(machine._db) for _, one in page} == wanted
     assert {one.ids for _, one in walk(machine, 1)} == wanted and walk(machine, 1) == walk(machine, 1000)
-    shown = {one.kind.name: (one, str(browser.label(one))) for found in reversed(walk(machine, 1000))
-             for one in browser.contents.references(*found, limit=10)}
+    shown = {
+        one.kind.name: (one, str(browser.label(one)))
+        for found in reversed(walk(machine, 1000))
+        for one in browser.contents.references(*found, limit=10)
+    }
     key = {name: one.key for name, (one, _) in shown.items()}
     assert {name: label for name, (_, label) in shown.items()} == {
-        "file": "/plain/file", "held": f"/scanned/held (held file {key['held']})",
+        "file": "/plain/file",
+        "held": f"/scanned/held (held file {key['held']})",
         "removed": f"/.removed/{key['removed']} (removed file that is still open)",
         "partial": "/plain/partial (unfinished upload)",
         "source": f"/plain/source.copy (source of upload {key['source']})",
         "version": f"/kept/version (kept version {key['version']}) (version)",
         "trash": f"/kept/trash (kept version {key['trash']}) (trash)",
-        "event": "/ruled/event (event 1 of rule pass)", "result": "/ruled/result (result of event 2 of rule pass)",
+        "event": "/ruled/event (event 1 of rule pass)",
+        "result": "/ruled/result (result of event 2 of rule pass)",
         "tombstone": "/ruled/tombstone (upload that a rule has just moved or deleted)",
-        "audit-pack": "/.audit/1-1 (audit pack)"}
+        "audit-pack": "/.audit/1-1 (audit pack)",
+    }
 
 
 def test_a_held_file_is_described_after_its_directory_is_gone(scenes):
@@ -99,15 +107,21 @@ def test_kept_files_without_a_raft_index_are_listed_at_the_entry_that_added_them
     assert index.manifests_since(at, 1) == []
 
 
-@pytest.mark.parametrize(("table", "columns"), [
-    ("inodes", {"id": "1000 + n", "version": "1000 + n", "nlink": "1"}),
-    ("kept", {"version": "1000 + n"}), ("kept", {"version": "-n", "at": "1000 + n"}),
-    ("kept", {"version": f"{FIRST_SYNTHETIC_VERSION} + n", "at": "1000 + n"}),
-    ("events", {"id": "1000 + n", "file_version": "1000 + n"}),
-    ("event_results", {"event": "1000 + n", "file_version": "1000 + n"}),
-    ("tombstones", {"parent": "1000 + n", "version": "1000 + n"}),
-    ("partials", {"parent": "1000 + n", "version": "1000 + n"}), ("audit_packs", {"version": "1000 + n"}),
-    ("as2_contents", {"version": "1000 + n", "message": "1000 + n"})])
+@pytest.mark.parametrize(
+    ("table", "columns"),
+    [
+        ("inodes", {"id": "1000 + n", "version": "1000 + n", "nlink": "1"}),
+        ("kept", {"version": "1000 + n"}),
+        ("kept", {"version": "-n", "at": "1000 + n"}),
+        ("kept", {"version": f"{FIRST_SYNTHETIC_VERSION} + n", "at": "1000 + n"}),
+        ("events", {"id": "1000 + n", "file_version": "1000 + n"}),
+        ("event_results", {"event": "1000 + n", "file_version": "1000 + n"}),
+        ("tombstones", {"parent": "1000 + n", "version": "1000 + n"}),
+        ("partials", {"parent": "1000 + n", "version": "1000 + n"}),
+        ("audit_packs", {"version": "1000 + n"}),
+        ("as2_contents", {"version": "1000 + n", "message": "1000 + n"}),
+    ],
+)
 def test_the_cost_of_a_page_does_not_depend_on_the_size_of_a_table(scenes, table, columns):
     for name, scene in scenes.all.items():
         scene(name)

@@ -35,21 +35,26 @@ def outcomes(r):
     return [record["outcome"] for record in r.machine.audit.query(kind="read_end")]
 
 
-@pytest.mark.parametrize(("reads", "expected"), [
-    ([(CLOSED, (0, 100))], ["ok"]),
-    ([(LOST, (0, 100))], ["connection lost"]),
-    ([(CLOSED, (0, 50)), (CLOSED, (0, 50))], ["incomplete", "incomplete"]),
-    ([(CLOSED, (0, 50), (51, 100))], ["incomplete"]),
-    ([(CLOSED, (50, 100)), (CLOSED, (0, 50))], ["incomplete", "ok"]),
-    ([(LOST, (0, 100)), (CLOSED, (40, 100))], ["connection lost", "ok"]),
-    ([(FAILED, (0, 30)), (LOST, (20, 70)), (CLOSED, (60, 100))], ["failed", "connection lost", "ok"]),
-    ([(LOST, (0, 100)), (CLOSED, (100, 100))], ["connection lost", "ok"]),
-    ([(LOST, (0, 30)), (CLOSED, (40, 100))], ["connection lost", "incomplete"]),
-    ([(LOST, (0, 100)), (CLOSED, (0, 10)), (CLOSED,), (CHECKSUM,)],
-     ["connection lost", "incomplete", "incomplete", "checksum"]),
-    ([(CLOSED, (0, 100)), (CLOSED, (90, 100))], ["ok", "incomplete"]),
-    ([(CLOSED, (90, 100)), (LOST, (0, 100))], ["incomplete", "connection lost"]),
-])
+@pytest.mark.parametrize(
+    ("reads", "expected"),
+    [
+        ([(CLOSED, (0, 100))], ["ok"]),
+        ([(LOST, (0, 100))], ["connection lost"]),
+        ([(CLOSED, (0, 50)), (CLOSED, (0, 50))], ["incomplete", "incomplete"]),
+        ([(CLOSED, (0, 50), (51, 100))], ["incomplete"]),
+        ([(CLOSED, (50, 100)), (CLOSED, (0, 50))], ["incomplete", "ok"]),
+        ([(LOST, (0, 100)), (CLOSED, (40, 100))], ["connection lost", "ok"]),
+        ([(FAILED, (0, 30)), (LOST, (20, 70)), (CLOSED, (60, 100))], ["failed", "connection lost", "ok"]),
+        ([(LOST, (0, 100)), (CLOSED, (100, 100))], ["connection lost", "ok"]),
+        ([(LOST, (0, 30)), (CLOSED, (40, 100))], ["connection lost", "incomplete"]),
+        (
+            [(LOST, (0, 100)), (CLOSED, (0, 10)), (CLOSED,), (CHECKSUM,)],
+            ["connection lost", "incomplete", "incomplete", "checksum"],
+        ),
+        ([(CLOSED, (0, 100)), (CLOSED, (90, 100))], ["ok", "incomplete"]),
+        ([(CLOSED, (90, 100)), (LOST, (0, 100))], ["incomplete", "connection lost"]),
+    ],
+)
 def test_consecutive_reads_trigger_one_event_per_complete_download(r, file, reads, expected):
     for read in reads:
         end(r, begin(r), *read)
@@ -111,7 +116,8 @@ def test_ranges_match_a_set_of_byte_offsets(added):
     ranges, wanted = Ranges(added), {byte for first, last in added for byte in range(first, last)}
     assert [byte for first, last in ranges.largest(99) for byte in range(first, last)] == sorted(wanted)
     assert [size for size in range(32) if ranges.covers(size)] == [
-        size for size in range(32) if wanted >= set(range(size))]
+        size for size in range(32) if wanted >= set(range(size))
+    ]
 
 
 def test_ranges_are_bounded():

@@ -82,12 +82,26 @@ def test_a_version_number_is_mapped_to_the_path_of_its_file(world: World) -> Non
     assert world.labels(world.index) == ["/ann/d/big (unfinished upload)"]
 
 
-@pytest.mark.parametrize(("where", "code"), [
-    ("", Code.INVALID), ("/", Code.INVALID), ("/ann", Code.INVALID), ("/ann/", Code.INVALID),
-    ("/ann/\\", Code.INVALID), ("/ann/\\x41", Code.INVALID), ("/ann/\\ud800", Code.INVALID),
-    ("/bob/x", Code.NO_USER), ("/ann/missing", Code.NOT_FOUND), ("/ann/d", Code.IS_A_DIRECTORY),
-    ("/ann/f/x", Code.NOT_A_DIRECTORY), ("/ann/missing/x", Code.NOT_FOUND), ("/ann/..", Code.BAD_NAME),
-    ("/ann/a\0", Code.BAD_NAME), ("/ann/" + "x" * 256, Code.NAME_TOO_LONG)])
+@pytest.mark.parametrize(
+    ("where", "code"),
+    [
+        ("", Code.INVALID),
+        ("/", Code.INVALID),
+        ("/ann", Code.INVALID),
+        ("/ann/", Code.INVALID),
+        ("/ann/\\", Code.INVALID),
+        ("/ann/\\x41", Code.INVALID),
+        ("/ann/\\ud800", Code.INVALID),
+        ("/bob/x", Code.NO_USER),
+        ("/ann/missing", Code.NOT_FOUND),
+        ("/ann/d", Code.IS_A_DIRECTORY),
+        ("/ann/f/x", Code.NOT_A_DIRECTORY),
+        ("/ann/missing/x", Code.NOT_FOUND),
+        ("/ann/..", Code.BAD_NAME),
+        ("/ann/a\0", Code.BAD_NAME),
+        ("/ann/" + "x" * 256, Code.NAME_TOO_LONG),
+    ],
+)
 def test_an_invalid_path_is_refused_with_its_error_code(world: World, where: str, code: Code) -> None:
     world.user()
     session = world.login()

@@ -107,8 +107,10 @@ def test_the_delayed_event_and_the_wait_for_more_blocks_survive_a_node_restart(r
     assert r.events() == ["upload /:f/a 20"]
 
 
-@pytest.mark.parametrize(("ending", "size", "is_held"), [
-    ("connection lost", 8192, True), ("connection lost", 8000, False), ("closed", 8192, False), (None, 8192, True)])
+@pytest.mark.parametrize(
+    ("ending", "size", "is_held"),
+    [("connection lost", 8192, True), ("connection lost", 8000, False), ("closed", 8192, False), (None, 8192, True)],
+)
 def test_a_session_that_is_lost_after_a_full_block_leaves_a_fragment(r, ftp, ending, size, is_held):
     for end in (4106, size + 10):
         extend(r, ftp, end)
@@ -156,8 +158,19 @@ def test_a_block_that_inspection_delays_or_refuses_leaves_a_fragment(r):
     accepted, ftp = r.rule("scan", on=["inspect"], hold=True), login(r)
 
     def send(size, verdict, **flags):
-        r.ok(ScreenedPublish(ftp, r.begin(ftp, "f/a", **flags)["upload"], content(size), r.placement, "", c.Attrs(),
-                             0, False, verdict))
+        r.ok(
+            ScreenedPublish(
+                ftp,
+                r.begin(ftp, "f/a", **flags)["upload"],
+                content(size),
+                r.placement,
+                "",
+                c.Attrs(),
+                0,
+                False,
+                verdict,
+            )
+        )
         return r.index
 
     pending = send(10, Verdict(()), truncate=True)

@@ -45,10 +45,15 @@ def put_ordinary(world, name, size=10, attrs=None):
 
 
 def effects(world, since):
-    records = [{key: value for key, value in record.items() if key not in ("index", "hash")}
-               for record in world.machine.audit.query(limit=10_000) if record["index"] > since]
-    files = {name: {key: value for key, value in world.stat(name).items() if key not in ("id", "version")}
-             for name in ("a", "f/d/b", "f/empty")}
+    records = [
+        {key: value for key, value in record.items() if key not in ("index", "hash")}
+        for record in world.machine.audit.query(limit=10_000)
+        if record["index"] > since
+    ]
+    files = {
+        name: {key: value for key, value in world.stat(name).items() if key not in ("id", "version")}
+        for name in ("a", "f/d/b", "f/empty")
+    }
     return records, files, world.events(), world.machine.users.get("ann"), world.machine.uploads.count()
 
 

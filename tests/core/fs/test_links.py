@@ -37,15 +37,34 @@ def used(world: World) -> tuple[int, int]:
 
 
 # --- where links lead --------------------------------------------------------------------------------------------
-@pytest.mark.parametrize(("where", "target", "leads_to"), [
-    ("l", b"g.txt", "g.txt"), ("l", b"/g.txt", "g.txt"), ("l", b"./d//e/./f.txt", "d/e/f.txt"),
-    ("d/l", b"../g.txt", "g.txt"), ("d/l", b"e/f.txt", "d/e/f.txt"), ("d/e/l", b"../../g.txt", "g.txt"),
-    ("d/l", b"../../../../g.txt", "g.txt"), ("l", b"/../../etc/../g.txt", None), ("l", b"/../g.txt", "g.txt"),
-    ("l", b"..", ""), ("l", b"/", ""), ("l", b".", ""), ("l", b"d/e/..", "d"), ("d/e/l", b"..", "d"),
-    ("d/l", b"/d/e", "d/e"), ("l", b"none/../g.txt", None), ("l", b"g.txt/../g.txt", Code.NOT_A_DIRECTORY),
-    ("l", b"/etc/passwd", None), ("l", b"\xff", None), ("l", b"x" * 300, None)])
-def test_a_target_is_followed_inside_the_home(world: World, session: int, where: str, target: bytes,
-                                              leads_to: Any) -> None:
+@pytest.mark.parametrize(
+    ("where", "target", "leads_to"),
+    [
+        ("l", b"g.txt", "g.txt"),
+        ("l", b"/g.txt", "g.txt"),
+        ("l", b"./d//e/./f.txt", "d/e/f.txt"),
+        ("d/l", b"../g.txt", "g.txt"),
+        ("d/l", b"e/f.txt", "d/e/f.txt"),
+        ("d/e/l", b"../../g.txt", "g.txt"),
+        ("d/l", b"../../../../g.txt", "g.txt"),
+        ("l", b"/../../etc/../g.txt", None),
+        ("l", b"/../g.txt", "g.txt"),
+        ("l", b"..", ""),
+        ("l", b"/", ""),
+        ("l", b".", ""),
+        ("l", b"d/e/..", "d"),
+        ("d/e/l", b"..", "d"),
+        ("d/l", b"/d/e", "d/e"),
+        ("l", b"none/../g.txt", None),
+        ("l", b"g.txt/../g.txt", Code.NOT_A_DIRECTORY),
+        ("l", b"/etc/passwd", None),
+        ("l", b"\xff", None),
+        ("l", b"x" * 300, None),
+    ],
+)
+def test_a_target_is_followed_inside_the_home(
+    world: World, session: int, where: str, target: bytes, leads_to: Any
+) -> None:
     world.ok(c.Symlink(session, path(where), target))
     if leads_to is None:
         assert world.stat(where) in (Code.NOT_FOUND, Code.NAME_TOO_LONG)
@@ -57,7 +76,12 @@ def test_a_target_is_followed_inside_the_home(world: World, session: int, where:
         assert isinstance(look, dict) and tuple(look["path"]) == path(leads_to)
     entry = lstat(world, where)
     assert (entry["kind"], entry["mode"], entry["size"], entry["target"], entry["nlink"]) == (
-        "link", 0o120777, len(target), target, 1)
+        "link",
+        0o120777,
+        len(target),
+        target,
+        1,
+    )
     record = world.last()
     assert (record["kind"], record["path"]) == ("symlink", "/" + where)
 
@@ -89,8 +113,11 @@ def test_link_loops_and_overlong_chains_are_refused(world: World, session: int) 
     world.ok(c.Symlink(session, path("self"), b"self/x"))
     for name in ("a", "b/x", "self"):
         assert world.stat(name) == Code.LOOP
-        for command in (c.OpenRead(session, path(name)), c.BeginUpload(session, path(name)),
-                        c.SetStat(session, path(name), c.Attrs(mode=0))):
+        for command in (
+            c.OpenRead(session, path(name)),
+            c.BeginUpload(session, path(name)),
+            c.SetStat(session, path(name), c.Attrs(mode=0)),
+        ):
             assert world.refused(command) == Code.LOOP
     world.ok(c.Symlink(session, path("l0"), b"g.txt"))
     for number in range(1, 41):
@@ -104,8 +131,9 @@ def test_link_loops_and_overlong_chains_are_refused(world: World, session: int) 
     assert world.stat("w3") == Code.LOOP, "a lookup has a bound"
 
 
-@pytest.mark.parametrize(("target", "code"), [
-    (b"", Code.NOT_FOUND), (b"a\0b", Code.BAD_NAME), (b"x" * 4097, Code.NAME_TOO_LONG)])
+@pytest.mark.parametrize(
+    ("target", "code"), [(b"", Code.NOT_FOUND), (b"a\0b", Code.BAD_NAME), (b"x" * 4097, Code.NAME_TOO_LONG)]
+)
 def test_invalid_link_targets_are_refused(world: World, session: int, target: bytes, code: Code) -> None:
     assert world.refused(c.Symlink(session, path("l"), target)) == code
 
@@ -235,12 +263,18 @@ def test_hard_links_share_content_and_attributes_and_count_once_toward_the_quota
 
 
 def test_a_hard_link_needs_a_published_file_or_symbolic_link_and_a_free_name(
-        world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world: World, session: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.ok(c.Symlink(session, path("l"), b"g.txt"))
     for source, code in (("d", Code.PERMISSION), ("", Code.PERMISSION), ("none", Code.NOT_FOUND)):
         assert world.refused(c.Link(session, path(source), path("new"))) == code
-    for target, code in (("l", Code.EXISTS), ("d", Code.EXISTS), ("", Code.EXISTS), ("g.txt", Code.EXISTS),
-                         ("none/x", Code.NOT_FOUND)):
+    for target, code in (
+        ("l", Code.EXISTS),
+        ("d", Code.EXISTS),
+        ("", Code.EXISTS),
+        ("g.txt", Code.EXISTS),
+        ("none/x", Code.NOT_FOUND),
+    ):
         assert world.refused(c.Link(session, path("d/e/f.txt"), path(target))) == code
     world.ok(c.Link(session, path("l"), path("new")))
     assert lstat(world, "new")["kind"] == "link" and lstat(world, "l")["nlink"] == 2, "as link(2): it is not followed"

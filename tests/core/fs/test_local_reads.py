@@ -159,7 +159,10 @@ def test_a_repeated_lookup_needs_no_statement_until_the_state_changes(it: Setup)
         assert it.stat("a").entry.size == size
     it.world.ok(c.Symlink(it.ann, path("link"), b"a"))
     assert [it.ask(Stat(it.ann, path("link"), follow, [])).entry.kind for follow in (False, True, False)] == [
-        "link", "file", "link"]
+        "link",
+        "file",
+        "link",
+    ]
     it.world.ok(c.Mkdir(it.ann, path("old")))
     assert it.stat("old/a").entry is None
     it.world.ok(c.Rmdir(it.ann, path("old")))
@@ -277,7 +280,8 @@ def test_a_snapshot_replaces_the_file_that_the_worker_reads(it: Setup, tmp_path:
 
 
 def test_an_answer_is_discarded_if_the_configuration_changes_meanwhile(
-        it: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
+    it: Setup, monkeypatch: pytest.MonkeyPatch
+) -> None:
     end = StateView.end
     monkeypatch.setattr(StateView, "end", lambda view: (end(view), it.receive(c.UserSet("ann", enabled=False))))
     assert it.open("a") == NODE and not it.reports()
@@ -317,8 +321,14 @@ def test_the_view_reads_no_secrets_and_writes_nothing(it: Setup) -> None:
         db = view.state.db
         assert it.world.machine.settings.sealed_ca_key
         assert not db.execute("SELECT key FROM settings WHERE key LIKE '%sealed%'").fetchall()
-        for statement in ("SELECT password_hash FROM users", "SELECT * FROM totp", "SELECT * FROM admin_tokens",
-                          "SELECT * FROM main.settings", "SELECT * FROM main.terms", "DELETE FROM sessions"):
+        for statement in (
+            "SELECT password_hash FROM users",
+            "SELECT * FROM totp",
+            "SELECT * FROM admin_tokens",
+            "SELECT * FROM main.settings",
+            "SELECT * FROM main.terms",
+            "DELETE FROM sessions",
+        ):
             with pytest.raises(sqlite3.DatabaseError, match="prohibited|not authorized"):
                 db.execute(statement)
 

@@ -35,16 +35,32 @@ def test_every_parent_in_a_path_must_be_an_existing_directory(world: World, sess
     assert world.stat("none", user="nobody") == Code.NO_USER
 
 
-@pytest.mark.parametrize(("name", "code"), [
-    (b"", Code.BAD_NAME), (b".", Code.BAD_NAME), (b"..", Code.BAD_NAME), (b"a/b", Code.BAD_NAME),
-    (b"a\0", Code.BAD_NAME), (b"x" * 256, Code.NAME_TOO_LONG)])
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        (b"", Code.BAD_NAME),
+        (b".", Code.BAD_NAME),
+        (b"..", Code.BAD_NAME),
+        (b"a/b", Code.BAD_NAME),
+        (b"a\0", Code.BAD_NAME),
+        (b"x" * 256, Code.NAME_TOO_LONG),
+    ],
+)
 @pytest.mark.parametrize("where", ["last", "middle"])
 def test_invalid_names_are_refused_anywhere_in_a_path(
-        world: World, session: int, name: bytes, code: Code, where: str) -> None:
+    world: World, session: int, name: bytes, code: Code, where: str
+) -> None:
     bad = (name,) if where == "last" else (b"d", name, b"x")
-    for command in (c.Mkdir(session, bad), c.BeginUpload(session, bad), c.Remove(session, bad), c.Rmdir(session, bad),
-                    c.Rename(session, bad, path("new")), c.Rename(session, path("g.txt"), bad),
-                    c.OpenRead(session, bad), c.SetStat(session, bad, c.Attrs(mode=0))):
+    for command in (
+        c.Mkdir(session, bad),
+        c.BeginUpload(session, bad),
+        c.Remove(session, bad),
+        c.Rmdir(session, bad),
+        c.Rename(session, bad, path("new")),
+        c.Rename(session, path("g.txt"), bad),
+        c.OpenRead(session, bad),
+        c.SetStat(session, bad, c.Attrs(mode=0)),
+    ):
         assert world.refused(command) == code
     answer = world.machine.namespace.stat("ann", bad)
     assert isinstance(answer, Rejection) and answer.code == code
@@ -124,8 +140,18 @@ def test_a_directory_is_listed_in_pages_by_name_bytes(world: World, session: int
 def test_stat_returns_all_sftp_attributes(world: World, session: int) -> None:
     entry = world.stat("g.txt")
     then = world.now_ms // 1000 - 3600
-    assert entry == {"id": entry["id"], "kind": "file", "size": 20, "mode": 0o100644, "uid": 1000, "gid": 1000,
-                     "atime": then, "mtime": then, "nlink": 1, "version": entry["id"]}
+    assert entry == {
+        "id": entry["id"],
+        "kind": "file",
+        "size": 20,
+        "mode": 0o100644,
+        "uid": 1000,
+        "gid": 1000,
+        "atime": then,
+        "mtime": then,
+        "nlink": 1,
+        "version": entry["id"],
+    }
     assert world.stat("d")["mode"] == 0o040755
 
 
@@ -209,7 +235,8 @@ def test_posix_rename_replaces_only_an_entry_of_the_same_type(world: World, sess
 def test_a_directory_never_moves_into_itself(world: World, session: int, replace: bool) -> None:
     assert world.refused(c.Rename(session, path("d"), path("d/x"), replace)) == Code.INVALID
     assert world.refused(c.Rename(session, path("d"), path("d/e"), replace)) == (
-        Code.INVALID if replace else Code.EXISTS)
+        Code.INVALID if replace else Code.EXISTS
+    )
     assert world.refused(c.Rename(session, path("d"), path("d/e/x"), replace)) == Code.INVALID
     code = world.refused(c.Rename(session, path("d/e"), path("d"), replace))
     assert code == (Code.NOT_EMPTY if replace else Code.EXISTS)
@@ -243,9 +270,14 @@ def test_setstat_sets_what_is_given(world: World, session: int) -> None:
 
 
 def test_setstat_refuses_invalid_values_and_changes_of_owner_or_size(world: World, session: int) -> None:
-    for attrs, code in ((c.Attrs(size=19), Code.INVALID), (c.Attrs(uid=0), Code.PERMISSION),
-                        (c.Attrs(gid=0), Code.PERMISSION), (c.Attrs(mtime=-1), Code.INVALID),
-                        (c.Attrs(atime=1 << 62), Code.INVALID), (c.Attrs(mode=-1), Code.INVALID)):
+    for attrs, code in (
+        (c.Attrs(size=19), Code.INVALID),
+        (c.Attrs(uid=0), Code.PERMISSION),
+        (c.Attrs(gid=0), Code.PERMISSION),
+        (c.Attrs(mtime=-1), Code.INVALID),
+        (c.Attrs(atime=1 << 62), Code.INVALID),
+        (c.Attrs(mode=-1), Code.INVALID),
+    ):
         assert world.refused(c.SetStat(session, path("g.txt"), attrs)) == code
     assert world.refused(c.SetStat(session, path("d"), c.Attrs(size=0))) == Code.INVALID
     assert world.refused(c.SetStat(session, path("none"), c.Attrs(mode=0))) == Code.NOT_FOUND
@@ -271,10 +303,16 @@ def test_setstat_by_id_reaches_only_what_the_session_has_open(world: World, sess
 def test_a_read_only_user_changes_nothing(world: World, session: int) -> None:
     upload = world.begin(session, "up")["upload"]
     world.ok(c.UserSet("ann", read_only=True))
-    for command in (c.Mkdir(session, path("x")), c.Rmdir(session, path("d")), c.Remove(session, path("g.txt")),
-                    c.Rename(session, path("g.txt"), path("x")), c.SetStat(session, path("g.txt"), c.Attrs(mode=0)),
-                    c.BeginUpload(session, path("x")), c.Publish(session, upload, EMPTY, world.placement),
-                    c.Checkpoint(session, upload, EMPTY, world.placement)):
+    for command in (
+        c.Mkdir(session, path("x")),
+        c.Rmdir(session, path("d")),
+        c.Remove(session, path("g.txt")),
+        c.Rename(session, path("g.txt"), path("x")),
+        c.SetStat(session, path("g.txt"), c.Attrs(mode=0)),
+        c.BeginUpload(session, path("x")),
+        c.Publish(session, upload, EMPTY, world.placement),
+        c.Checkpoint(session, upload, EMPTY, world.placement),
+    ):
         assert world.refused(command) == Code.READ_ONLY
     world.ok(c.OpenRead(session, path("g.txt")))
     world.ok(c.EndUpload(session, upload))

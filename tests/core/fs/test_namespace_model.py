@@ -19,8 +19,15 @@ pytestmark = pytest.mark.slow
 Tree = dict[c.Path, int | None]
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 PATHS = st.lists(NAMES, min_size=0, max_size=4).map(tuple)
-STEPS = st.lists(st.tuples(st.sampled_from(["mkdir", "rmdir", "put", "remove", "rename", "replace", "open"]), PATHS,
-                           PATHS, st.integers(0, 1)), max_size=40)
+STEPS = st.lists(
+    st.tuples(
+        st.sampled_from(["mkdir", "rmdir", "put", "remove", "rename", "replace", "open"]),
+        PATHS,
+        PATHS,
+        st.integers(0, 1),
+    ),
+    max_size=40,
+)
 
 
 def missing(tree: Tree, path: c.Path) -> Code | None:
@@ -60,7 +67,7 @@ def model_rename(tree: Tree, source: c.Path, target: c.Path, replace: bool) -> C
             return Code.NOT_EMPTY
         del tree[target]
     for old in [p for p in tree if p[: len(source)] == source]:
-        tree[target + old[len(source):]] = tree.pop(old)
+        tree[target + old[len(source) :]] = tree.pop(old)
     return None
 
 
@@ -103,11 +110,16 @@ def real(world: World, session: int, operation: str, path: c.Path, target: c.Pat
         if not outcome.ok:
             return outcome
         return world.apply(c.Publish(session, outcome.value["upload"], Manifest(size, 0, b"i" * 32), world.placement))
-    return world.apply({
-        "mkdir": lambda: c.Mkdir(session, path), "rmdir": lambda: c.Rmdir(session, path),
-        "remove": lambda: c.Remove(session, path), "open": lambda: c.OpenRead(session, path),
-        "rename": lambda: c.Rename(session, path, target), "replace": lambda: c.Rename(session, path, target, True),
-    }[operation]())
+    return world.apply(
+        {
+            "mkdir": lambda: c.Mkdir(session, path),
+            "rmdir": lambda: c.Rmdir(session, path),
+            "remove": lambda: c.Remove(session, path),
+            "open": lambda: c.OpenRead(session, path),
+            "rename": lambda: c.Rename(session, path, target),
+            "replace": lambda: c.Rename(session, path, target, True),
+        }[operation]()
+    )
 
 
 def walk(world: World, user: str, top: c.Path = ()) -> Tree:

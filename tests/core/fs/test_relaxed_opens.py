@@ -30,13 +30,26 @@ def answered(world: World, session: int, number: int, name: str = "f") -> tuple[
     found = world.machine.opens.look(session, path(name))
     assert not isinstance(found, Rejection)
     value, who, where = found
-    return (number, session, who.user, who.address, value["file"], value["version"], where, value["size"],
-            value["digest"], world.machine.applied)
+    return (
+        number,
+        session,
+        who.user,
+        who.address,
+        value["file"],
+        value["version"],
+        where,
+        value["size"],
+        value["digest"],
+        world.machine.applied,
+    )
 
 
 def opened(world: World) -> list[tuple[str, int, str]]:
-    return [(r["path"], r["session"], r["outcome"]) for r in world.machine.audit.query(kind="open")
-            if r["outcome"].startswith("ok, as of")]
+    return [
+        (r["path"], r["session"], r["outcome"])
+        for r in world.machine.audit.query(kind="open")
+        if r["outcome"].startswith("ok, as of")
+    ]
 
 
 # --- what is answered and recorded -----------------------------------------------------------------------------------

@@ -39,7 +39,8 @@ def test_a_reservation_counts_once_and_ends_with_its_upload_member_or_user(w):
     w.checkpoint(w.ann, first, 20)
     assert w.apply(w.reserving("f/c", 21, w.bob)).rejection.text == (
         "the quota of 100 bytes would be exceeded: at least 21 bytes are needed and 20 are free; unfinished uploads "
-        "hold 80 bytes; discard them or ask for a larger quota")
+        "hold 80 bytes; discard them or ask for a larger quota"
+    )
     assert w.refused(w.last_publish(w.begin(w.ann, "f/small")["upload"], 21)) == Code.QUOTA
     assert w.code(c.ReserveSpace(w.other, second, 51)) == Code.QUOTA
     w.ok(c.ReserveSpace(w.ann, first, 100))  # the refusal has freed the other upload's space
@@ -94,8 +95,12 @@ def test_only_the_uploader_and_administrators_list_and_discard_what_is_unfinishe
     lists = w.machine.unfinished
     items = lists.of_session(w.other, 0, 10)
     assert [f"{item.path} {item.size} {item.state}" for item in items] == [
-        "/f/cut 5 interrupted", "/f/saved 8 uploading", "/f/running 7 uploading", "/f/tus 6 interrupted",
-        "/f/held 20 pending"]
+        "/f/cut 5 interrupted",
+        "/f/saved 8 uploading",
+        "/f/running 7 uploading",
+        "/f/tus 6 interrupted",
+        "/f/held 20 pending",
+    ]
     assert sum(item.size for item in items) == 100 - w.free()
     assert [item.path for item in lists.of_tree("/:f", cut, 2)] == ["/:f/saved", "/:f/running"]
     assert lists.of_session(w.bob, 0, 10) == lists.of_tree("/ann", 0, 10) == []

@@ -33,7 +33,8 @@ def grab(session: int, *, truncate: bool = False) -> c.BeginUpload:
 
 
 def test_an_exclusive_open_reserves_its_name_against_other_exclusive_opens(
-        risen: World, sessions: tuple[int, int]) -> None:
+    risen: World, sessions: tuple[int, int]
+) -> None:
     for session in sessions:
         for truncate in (False, True):
             assert risen.refused(grab(session, truncate=truncate)) == Code.EXISTS
@@ -43,14 +44,21 @@ def test_an_exclusive_open_reserves_its_name_against_other_exclusive_opens(
 
 @pytest.mark.parametrize("end", ["given up", "removed", "logout", "member dead", "renamed"])
 def test_a_name_is_released_when_its_upload_ends_or_is_renamed(
-        risen: World, sessions: tuple[int, int], end: str) -> None:
+    risen: World, sessions: tuple[int, int], end: str
+) -> None:
     holder, other = sessions
     (upload,) = [row[0] for row in risen.machine._db.execute("SELECT id FROM uploads")]
     risen.checkpoint(holder, upload, 10)
     assert risen.refused(grab(other)) == Code.EXISTS, "nor does a partial make it free"
-    risen.ok({"given up": c.EndUpload(holder, upload), "removed": c.Remove(holder, LOCK), "logout": c.Logout(holder),
-              "member dead": c.ExpireMember("id-n1", risen.machine.members.epoch("id-n1")),
-              "renamed": c.Rename(holder, LOCK, path("elsewhere"))}[end])
+    risen.ok(
+        {
+            "given up": c.EndUpload(holder, upload),
+            "removed": c.Remove(holder, LOCK),
+            "logout": c.Logout(holder),
+            "member dead": c.ExpireMember("id-n1", risen.machine.members.epoch("id-n1")),
+            "renamed": c.Rename(holder, LOCK, path("elsewhere")),
+        }[end]
+    )
     assert risen.ok(grab(other))["size"] == 0, "what is left of an interrupted upload is not in the way, and not kept"
 
 
@@ -67,8 +75,13 @@ def test_a_reserved_name_also_blocks_mkdir_links_and_plain_renames(risen: World,
     _, other = sessions
     risen.put(other, "file")
     unfinished = risen.begin(other, "unfinished")["upload"]
-    for command in (c.Mkdir(other, LOCK), c.Symlink(other, LOCK, b"x"), c.Link(other, path("file"), LOCK),
-                    c.Rename(other, path("file"), LOCK), c.Rename(other, path("unfinished"), LOCK)):
+    for command in (
+        c.Mkdir(other, LOCK),
+        c.Symlink(other, LOCK, b"x"),
+        c.Link(other, path("file"), LOCK),
+        c.Rename(other, path("file"), LOCK),
+        c.Rename(other, path("unfinished"), LOCK),
+    ):
         assert risen.refused(command) == Code.EXISTS, command
     assert risen.refused(c.Rename(other, path("nothing"), LOCK)) == Code.NOT_FOUND
     risen.ok(c.Rename(other, path("file"), LOCK, replace=True))

@@ -148,8 +148,11 @@ def test_an_upload_that_is_cancelled_or_expires_is_a_failed_transfer(w):
     assert [w.state_of(name, w.other) for name in ("small", "idle", "active")] == [None, None, (40, False)]
     assert w.partial_bytes() == 40
     assert w.events() == ["upload-failed /:f/cancelled 40", "upload-failed /:f/idle 40"]
-    assert w.rows() == ["upload /:f/small ok", "upload /:f/cancelled failed error",
-                        "upload /:f/idle failed connection lost"]
+    assert w.rows() == [
+        "upload /:f/small ok",
+        "upload /:f/cancelled failed error",
+        "upload /:f/idle failed connection lost",
+    ]
 
 
 def test_the_unfinished_and_the_remembered_uploads_of_a_user_are_bounded(w, monkeypatch):
@@ -172,12 +175,22 @@ def test_an_upload_through_a_link_belongs_to_that_link(w):
     w.do("set group all", links="request", protocols="all")
 
     def visitor(link):
-        return w.ok(c.ProtocolLogin(
-            "id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.9:1", method_of(link, ""),
-            w.machine.users.get("ann").credential, protocol="https", source=f"link:{link}"))["session"]
+        return w.ok(
+            c.ProtocolLogin(
+                "id-n1",
+                w.machine.members.epoch("id-n1"),
+                "ann",
+                "192.0.2.9:1",
+                method_of(link, ""),
+                w.machine.users.get("ann").credential,
+                protocol="https",
+                source=f"link:{link}",
+            )
+        )["session"]
 
-    one, two = (w.ok(c.ShareLinkCreate(w.ann, "request", path("f"), digit * 64, w.now_ms + HOUR_MS))["id"]
-                for digit in "12")
+    one, two = (
+        w.ok(c.ShareLinkCreate(w.ann, "request", path("f"), digit * 64, w.now_ms + HOUR_MS))["id"] for digit in "12"
+    )
     first, later = visitor(one), visitor(one)
     w.pause("own")
     for name in ("k", "left"):

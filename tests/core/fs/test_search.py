@@ -47,6 +47,7 @@ def arrange_randomly(w, rng):
 
     Returns the paths that she could reach before those grants.
     """
+
     def some(most, least=0):
         return "/" + "/".join(rng.choices("abf", k=rng.randint(least, most)))
 
@@ -64,8 +65,11 @@ def arrange_randomly(w, rng):
     for folder, *inside in rng.choices([one for one in before if one[0] in (b"f", b"g") and len(one) < 4], k=4):
         w.grant("user ann", rng.choice(RIGHTS), folder.decode(), path="/" + b"/".join(inside).decode())
     for _ in range(rng.randint(0, 3)):
-        mount = {"folder": rng.choice("fg"), "at": rng.choice(("/f", "/g", some(3, 1))),
-                 "subdirectory": rng.choice(("", "", "/a", "/b/{user}"))}
+        mount = {
+            "folder": rng.choice("fg"),
+            "at": rng.choice(("/f", "/g", some(3, 1))),
+            "subdirectory": rng.choice(("", "", "/a", "/b/{user}")),
+        }
         holder = rng.choice(("user ann", "group all"))
         for inside in ("/", some(2, 1), some(3, 1)):
             w.apply(change(f"grant {holder}", path=inside, rights=rng.choice(RIGHTS), **mount))
@@ -102,7 +106,7 @@ def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
         assert step(w, after=made_up, has_time=lambda: False).next == next(iter(following), None)
 
     for top in expected:
-        if below := [one[len(top):] for one in expected if one[:len(top)] == top != one]:
+        if below := [one[len(top) :] for one in expected if one[: len(top)] == top != one]:
             assert paths(step(w, b"/".join(top).decode())) == below
 
 
@@ -128,8 +132,11 @@ def test_a_match_has_its_size_and_the_rights_in_effect(r):
 def test_a_file_that_awaits_inspection_is_not_found(r):
     r.rule(on=["inspect"], hold=True)
     upload = r.begin(r.ann, "f/pending")["upload"]
-    r.ok(c.ConditionalPublish(r.ann, upload, content(7), r.placement, "d", c.Attrs(), Verdict(), path("f/pending"),
-                              c.Precondition()))
+    r.ok(
+        c.ConditionalPublish(
+            r.ann, upload, content(7), r.placement, "d", c.Attrs(), Verdict(), path("f/pending"), c.Precondition()
+        )
+    )
     assert paths(step(r, "f")) == [path("d")]
 
 

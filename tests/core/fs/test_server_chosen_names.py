@@ -41,7 +41,9 @@ def unique(w):
 WAYS = {
     "PUT": lambda w: (w.visitor, w.begin(w.visitor, NAME)["upload"]),
     "tus": lambda w: (w.visitor, w.ok(w.resumable(w.visitor, NAME, has_content=True))["upload"]),
-    "taken meanwhile": taken_meanwhile, "STOU": unique}
+    "taken meanwhile": taken_meanwhile,
+    "STOU": unique,
+}
 
 
 def screened(w, session, upload, verdict):

@@ -30,8 +30,9 @@ class Exchange(World):
         self.grant("clerk")
         self.grant("clerk", folder="u", at="/u")
         for name in ("ann", "bob"):
-            self.grant(name, **({"path": f"/{name}"} if layout == "path" else
-                                {"at": f"/t/{name}", "subdirectory": "/{user}"}))
+            self.grant(
+                name, **({"path": f"/{name}"} if layout == "path" else {"at": f"/t/{name}", "subdirectory": "/{user}"})
+            )
         self.clerk = self.login("clerk")
         for name in ("t/ann", "t/ann/d", "t/bob", "t/bob/d", "t/internal", "u/ann"):
             self.ok(c.Mkdir(self.clerk, path(name)))
@@ -76,15 +77,34 @@ def only(layout):
     return pytest.mark.parametrize("x", [layout], indirect=True)
 
 
-@pytest.mark.parametrize("target", ["../bob/x", "/t/bob/x", "../bob", "..", "/", "../bob/new", "../bob/no/new",
-                                    "here/../bob/x", "../../t/bob/x", "../bob/d/../../ann/x", "d/../" * 50 + "x"],
-                         ids=lambda target: target[:20])
+@pytest.mark.parametrize(
+    "target",
+    [
+        "../bob/x",
+        "/t/bob/x",
+        "../bob",
+        "..",
+        "/",
+        "../bob/new",
+        "../bob/no/new",
+        "here/../bob/x",
+        "../../t/bob/x",
+        "../bob/d/../../ann/x",
+        "d/../" * 50 + "x",
+    ],
+    ids=lambda target: target[:20],
+)
 def test_a_link_out_of_a_partners_directory_is_blocked_and_reported_until_it_is_removed(x, target):
     x.link("t/ann/here", ".")
     x.link("t/ann/l", target)
     link = path("t/ann/l")
-    for command in (c.OpenRead(x.clerk, link), c.BeginUpload(x.clerk, link), c.Mkdir(x.clerk, (*link, b"new")),
-                    c.SetStat(x.clerk, link, c.Attrs(mode=0)), c.Remove(x.clerk, (*link, b"t", b"bob", b"x"))):
+    for command in (
+        c.OpenRead(x.clerk, link),
+        c.BeginUpload(x.clerk, link),
+        c.Mkdir(x.clerk, (*link, b"new")),
+        c.SetStat(x.clerk, link, c.Attrs(mode=0)),
+        c.Remove(x.clerk, (*link, b"t", b"bob", b"x")),
+    ):
         assert x.refused(command) == DENIED
     assert x.machine.browser.file("/:t/ann/l").code == DENIED
     assert x.target("t/ann/l") is None and x.blocked() == ["/:t/ann/l"]
@@ -200,9 +220,14 @@ def test_creating_links_can_be_forbidden(x):
     assert x.read("t/ann/l") == OWN
 
 
-@pytest.mark.parametrize(("layout", "is_removed", "bound"), [
-    ("subdirectory", False, "NAMES_AT_ONCE"), ("subdirectory", True, "INODES_AT_ONCE"),
-    ("path", False, "INODES_AT_ONCE")])
+@pytest.mark.parametrize(
+    ("layout", "is_removed", "bound"),
+    [
+        ("subdirectory", False, "NAMES_AT_ONCE"),
+        ("subdirectory", True, "INODES_AT_ONCE"),
+        ("path", False, "INODES_AT_ONCE"),
+    ],
+)
 def test_older_links_are_confined_at_once_and_found_in_steps(monkeypatch, layout, is_removed, bound):
     monkeypatch.setattr(symlinks, bound, 2)
     x = Exchange(layout, PULL_JOBS)

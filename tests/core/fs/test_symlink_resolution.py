@@ -27,8 +27,12 @@ OPENAT2, RESOLVE_IN_ROOT, O_PATH = 437, 0x10, 0o10000000
 ERRORS = {errno.ENOENT: Code.NOT_FOUND, errno.ENOTDIR: Code.NOT_A_DIRECTORY, errno.ELOOP: Code.LOOP}
 NAMES = ("a", "b", "c")
 PATHS = st.lists(st.sampled_from(NAMES), min_size=1, max_size=4)
-TARGETS = st.builds(lambda slash, steps, last: slash + "/".join([*steps, last]), st.sampled_from(["", "", "/", "//"]),
-                    st.lists(st.sampled_from([*NAMES, "..", "."]), max_size=3), st.sampled_from([*NAMES, ".."]))
+TARGETS = st.builds(
+    lambda slash, steps, last: slash + "/".join([*steps, last]),
+    st.sampled_from(["", "", "/", "//"]),
+    st.lists(st.sampled_from([*NAMES, "..", "."]), max_size=3),
+    st.sampled_from([*NAMES, ".."]),
+)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -61,8 +65,10 @@ def ours(world: World, path: list[str], *, follow: bool) -> Any:
 
 @pytest.mark.slow
 @settings(max_examples=scaled(60, 150), deadline=None, suppress_health_check=list(HealthCheck))
-@given(st.lists(st.tuples(st.sampled_from(["dir", "file", "link", "link", "link"]), PATHS, TARGETS), max_size=12),
-       st.lists(PATHS, min_size=1, max_size=12))
+@given(
+    st.lists(st.tuples(st.sampled_from(["dir", "file", "link", "link", "link"]), PATHS, TARGETS), max_size=12),
+    st.lists(PATHS, min_size=1, max_size=12),
+)
 def test_links_resolve_as_in_the_kernel(steps: list[tuple[str, list[str], str]], asked: list[list[str]]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         top = Path(os.path.realpath(folder)) / "root"

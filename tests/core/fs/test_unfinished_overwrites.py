@@ -28,8 +28,18 @@ def w():
 
 
 def ftp_login(w):
-    return w.ok(c.FtpLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.1:5000", "password",
-                           w.machine.users.get("ann").credential, protocol="ftps", is_tls=True))["session"]
+    return w.ok(
+        c.FtpLogin(
+            "id-n1",
+            w.machine.members.epoch("id-n1"),
+            "ann",
+            "192.0.2.1:5000",
+            "password",
+            w.machine.users.get("ann").credential,
+            protocol="ftps",
+            is_tls=True,
+        )
+    )["session"]
 
 
 def rows(w, table="overwrites"):
@@ -39,8 +49,14 @@ def rows(w, table="overwrites"):
 def overwrite(w, name="a", after_ms=0):
     namespace = w.machine.namespace
     found = namespace.find("ann", path(name))
-    return w.machine.uploads.overwrites.get(namespace.view("ann").uid, w.login(), found.inode, found.parent, found.name,
-                                            w.machine._state.stamp_ms + after_ms)
+    return w.machine.uploads.overwrites.get(
+        namespace.view("ann").uid,
+        w.login(),
+        found.inode,
+        found.parent,
+        found.name,
+        w.machine._state.stamp_ms + after_ms,
+    )
 
 
 def test_an_unfinished_overwrite_is_recorded_once_and_does_not_follow_a_rename(w):
@@ -86,26 +102,46 @@ def rename_over(w):
     w.ok(c.Rename(session, path("b"), path("a"), replace=True))
 
 
-@pytest.mark.parametrize("ending", [
-    lambda w: w.put(w.login(), "a", seed=2), lambda w: w.ok(c.Remove(w.login(), path("a"))), rename_over,
-    lambda w: w.ok(change("remove user ann", force=True))], ids=["replaced", "removed", "renamed over", "user removed"])
+@pytest.mark.parametrize(
+    "ending",
+    [
+        lambda w: w.put(w.login(), "a", seed=2),
+        lambda w: w.ok(c.Remove(w.login(), path("a"))),
+        rename_over,
+        lambda w: w.ok(change("remove user ann", force=True)),
+    ],
+    ids=["replaced", "removed", "renamed over", "user removed"],
+)
 def test_the_record_is_deleted_with_the_old_version_or_the_user(w, ending):
     ending(w)
     assert rows(w) == 0
 
 
 def ssh_login(w, software, host="192.0.2.1"):
-    return w.ok(c.ClientLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", f"{host}:5000", "password",
-                              w.machine.users.get("ann").credential, client=f"SSH-2.0-{software}"))["session"]
+    return w.ok(
+        c.ClientLogin(
+            "id-n1",
+            w.machine.members.epoch("id-n1"),
+            "ann",
+            f"{host}:5000",
+            "password",
+            w.machine.users.get("ann").credential,
+            client=f"SSH-2.0-{software}",
+        )
+    )["session"]
 
 
 def answers(w, name, after_ms=0):
     """What FTP, OpenSSH and paramiko get for a size query."""
     facts = SenderFacts(w.machine.namespace, w.machine.uploads, w.machine.tombstones)
-    caveats = [facts.of_entry("ann", session, path(name), w.stat(name), w.now_ms + after_ms)
-               for session in (ftp_login(w), ssh_login(w, "OpenSSH_9.2"), ssh_login(w, "paramiko"))]
-    return [{GUARDED: "true", OLD_VERSION: "error" if caveat.progress is None else caveat.progress}[caveat.kind]
-            for caveat in caveats]
+    caveats = [
+        facts.of_entry("ann", session, path(name), w.stat(name), w.now_ms + after_ms)
+        for session in (ftp_login(w), ssh_login(w, "OpenSSH_9.2"), ssh_login(w, "paramiko"))
+    ]
+    return [
+        {GUARDED: "true", OLD_VERSION: "error" if caveat.progress is None else caveat.progress}[caveat.kind]
+        for caveat in caveats
+    ]
 
 
 @pytest.mark.parametrize("level", [13, 14])

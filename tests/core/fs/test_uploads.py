@@ -29,18 +29,37 @@ def used(world: World) -> tuple[int, int, int]:
 def test_a_new_file_is_seen_by_nobody_until_it_is_published_whole(world: World, session: int) -> None:
     value = world.begin(session, "f", truncate=True, mode=0o100600)
     upload = world.index
-    assert value == {"upload": upload, "file": 0, "version": 0, "size": 0, "depth": 0, "ids": b"", "partial": False,
-                     "digest": "", "placement": world.placement, "mode": 0o100600}
+    assert value == {
+        "upload": upload,
+        "file": 0,
+        "version": 0,
+        "size": 0,
+        "depth": 0,
+        "ids": b"",
+        "partial": False,
+        "digest": "",
+        "placement": world.placement,
+        "mode": 0o100600,
+    }
     assert world.stat("f") == Code.NOT_FOUND and world.names() == []
     assert world.refused(c.OpenRead(session, path("f"))) == Code.NOT_FOUND
     published = world.publish(session, upload, 3 * SIZE, digest="ab" * 32)
     assert published == {"file": world.index, "version": world.index, "mtime": world.now_ms // 1000}
     entry = world.stat("f")
     assert (entry["id"], entry["size"], entry["mode"], entry["version"]) == (
-        world.index, 3 * SIZE, 0o100600, world.index)
+        world.index,
+        3 * SIZE,
+        0o100600,
+        world.index,
+    )
     record = world.last()
     assert (record["kind"], record["path"], record["size"], record["digest"], record["session"]) == (
-        "publish", "/f", 3 * SIZE, "ab" * 32, session)
+        "publish",
+        "/f",
+        3 * SIZE,
+        "ab" * 32,
+        session,
+    )
 
 
 def test_publish_sets_the_attributes_it_carries(world: World, session: int) -> None:
@@ -70,8 +89,13 @@ def test_an_upload_belongs_to_its_session(world: World, session: int) -> None:
 def test_content_needs_a_valid_manifest_and_the_current_placement_epoch(world: World, session: int, command) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     assert world.refused(command(session, upload, content(10), world.placement + 1)) == Code.STALE_PLACEMENT
-    for bad in (Manifest(10), Manifest(-1), Manifest(0, 2), Manifest(1, 0, b"x" * 31),
-                Manifest(65 * SIZE, 0, b"x" * 65 * 32)):
+    for bad in (
+        Manifest(10),
+        Manifest(-1),
+        Manifest(0, 2),
+        Manifest(1, 0, b"x" * 31),
+        Manifest(65 * SIZE, 0, b"x" * 65 * 32),
+    ):
         assert world.refused(command(session, upload, bad, world.placement)) == Code.INVALID
     world.publish(session, upload)
 
@@ -127,7 +151,12 @@ def test_overwriting_is_atomic_and_keeps_id_and_mode(world: World, session: int)
     first = world.publish(session, world.begin(session, "f", truncate=True, mode=0o600)["upload"], 10)
     value = world.begin(session, "f", truncate=True, mode=0o777)
     assert (value["file"], value["version"], value["size"], value["ids"], value["mode"]) == (
-        first["file"], first["version"], 0, b"", 0o100600)
+        first["file"],
+        first["version"],
+        0,
+        b"",
+        0o100600,
+    )
     assert world.stat("f")["size"] == 10
     second = world.publish(session, value["upload"], 30)
     assert second["file"] == first["file"] and second["version"] > first["version"]
@@ -248,7 +277,12 @@ def test_an_interrupted_upload_is_resumable_from_its_last_checkpoint(world: Worl
     assert (record["kind"], record["path"], record["size"], record["outcome"]) == ("partial", "/f", 5 * SIZE, "kept")
     value = world.begin(world.login(member="id-n2"), "f", append=True)
     assert (value["partial"], value["size"], value["ids"], value["file"], value["mode"]) == (
-        True, 5 * SIZE, content(5 * SIZE, 2).ids, 0, 0o100600)
+        True,
+        5 * SIZE,
+        content(5 * SIZE, 2).ids,
+        0,
+        0o100600,
+    )
 
 
 @pytest.mark.parametrize("end", ["logout", "expire", "boot"])
@@ -281,8 +315,11 @@ def test_taking_over_revokes_the_old_upload(world: World, session: int) -> None:
     other = world.login(member="id-n2")
     new = world.begin(other, "f")
     assert new["partial"] and new["size"] == 100
-    for command in (c.Checkpoint(session, old, content(200), world.placement),
-                    c.Publish(session, old, content(200), world.placement), c.EndUpload(session, old)):
+    for command in (
+        c.Checkpoint(session, old, content(200), world.placement),
+        c.Publish(session, old, content(200), world.placement),
+        c.EndUpload(session, old),
+    ):
         assert world.refused(command) == Code.STALE_UPLOAD
     world.ok(c.Logout(session))
     assert world.stat("f")["size"] == 100
@@ -335,6 +372,7 @@ def test_an_earlier_upload_does_not_replace_the_checkpoint_of_a_later_one(world:
 
 def test_a_published_file_leaves_no_partial_of_its_name(world: World, session: int) -> None:
     """By publish, rename or mkdir: a partial never stands beside a published name."""
+
     def partial(name: str) -> int:
         upload = world.begin(session, name, truncate=True)["upload"]
         world.checkpoint(session, upload, 100)
@@ -556,7 +594,12 @@ def test_a_copy_is_audited_and_keeps_its_source_until_the_upload_ends(world: Wor
         assert told == {"version": opened["version"]}, "what may tell under which placement it was acknowledged"
         record = world.last()
         assert (record["kind"], record["path"], record["target"], record["size"], record["digest"]) == (
-            "copy", "/from", "/d/to", SIZE, "ab")
+            "copy",
+            "/from",
+            "/d/to",
+            SIZE,
+            "ab",
+        )
     world.ok(c.Remove(session, path("from")))
     world.ok(c.ReadEnd(((session, opened["open"], 5, True),)))
     assert world.machine.uploads.sources() == [content(2 * SIZE)], "removed and closed, and still in use"
@@ -571,14 +614,18 @@ def test_copy_sources_are_released_however_the_upload_ends(world: World, session
     upload = world.begin(session, "to")["upload"]
     world.ok(c.CopyData(session, upload, opened, content(20), 20))
     world.checkpoint(session, upload, 20)
-    {"end": lambda: world.ok(c.EndUpload(session, upload)), "logout": lambda: world.ok(c.Logout(session)),
-     "remove": lambda: world.ok(c.Remove(session, path("to"))),
-     "taken over": lambda: world.begin(world.login(), "to")}[end]()
+    {
+        "end": lambda: world.ok(c.EndUpload(session, upload)),
+        "logout": lambda: world.ok(c.Logout(session)),
+        "remove": lambda: world.ok(c.Remove(session, path("to"))),
+        "taken over": lambda: world.begin(world.login(), "to"),
+    }[end]()
     assert world.machine.uploads.sources() == []
 
 
 def test_a_copy_is_refused_for_invalid_arguments_exceeded_limits_or_missing_rights(
-        world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world: World, session: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.put(session, "from", 20)
     other = world.login()
     opened = world.ok(c.OpenRead(session, path("from")))["open"]
@@ -614,8 +661,15 @@ def test_a_session_finds_its_own_uploads_through_links_and_renames(world: World,
     over, new = world.begin(session, "d/old", truncate=True)["upload"], world.begin(session, "d/new")["upload"]
     world.ok(c.Symlink(session, path("l"), b"d/new"))
     world.ok(c.Link(session, path("d/old"), path("second")))
-    for name, upload in (("d/old", over), ("d/new", new), ("l", new), ("second", over), ("d", 0), ("none", 0),
-                         ("none/x", 0)):
+    for name, upload in (
+        ("d/old", over),
+        ("d/new", new),
+        ("l", new),
+        ("second", over),
+        ("d", 0),
+        ("none", 0),
+        ("none/x", 0),
+    ):
         assert uploads.seen_at("ann", session, path(name)) == upload, name
         assert uploads.seen_at("ann", other, path(name)) == 0
     assert uploads.seen_at("ann", session, path("l"), follow=False) == 0

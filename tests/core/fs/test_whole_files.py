@@ -79,7 +79,8 @@ def test_a_precondition_reveals_nothing_without_the_right(w):
     version = w.put(w.bob, "f/a")["version"]
     w.limit("drop-box")
     assert {w.refused(c.ConditionalRemove(w.ann, path("f/a"), matching(guess))) for guess in (version, 1)} == {
-        Code.PERMISSION}
+        Code.PERMISSION
+    }
     assert w.machine.descriptions.space_for_upload(w.ann, path("f/a"), 1, ABSENT)
 
 
@@ -136,7 +137,10 @@ def test_only_a_delivered_archive_completes_the_downloads_of_unchanged_readable_
     w.grant("user ann", "drop-box", "g")
     w.ok(c.ArchiveEnded(w.ann, tuple(files), True))
     assert {event.facts["file"]: bool(event.file) for event in w.machine.events.page(rule="r")} == {
-        "/:f/a": True, "/:f/changed": False, "/:g/revoked": False}
+        "/:f/a": True,
+        "/:f/changed": False,
+        "/:g/revoked": False,
+    }
 
 
 # --- the trash ---------------------------------------------------------------------------------------------------

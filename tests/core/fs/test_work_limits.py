@@ -20,8 +20,11 @@ pytestmark = pytest.mark.slow
 
 
 def makers(w, mount):
-    return [c.Mkdir(w.ann, path(f"{mount}x")), c.Symlink(w.ann, path(f"{mount}y"), b"a"),
-            c.Link(w.ann, path(f"{mount}a"), path(f"{mount}z"))]
+    return [
+        c.Mkdir(w.ann, path(f"{mount}x")),
+        c.Symlink(w.ann, path(f"{mount}y"), b"a"),
+        c.Link(w.ann, path(f"{mount}a"), path(f"{mount}z")),
+    ]
 
 
 @pytest.mark.parametrize(("words", "mount"), [("user ann", ""), ("folder g", "g/")])
@@ -120,5 +123,6 @@ def test_the_shortcuts_for_simple_patterns_match_what_fnmatch_does():
         name, *each = ("".join(dice.choices(letters, k=dice.randrange(4))) for letters in ("ab[]\n", *["ab**?[]!"] * 3))
         allowed = [one for one in each if not one.startswith("!")] or ["*"]
         expected = any(fnmatchcase(name, one) for one in allowed) and not any(
-            fnmatchcase(name, one[1:]) for one in each if one.startswith("!"))
+            fnmatchcase(name, one[1:]) for one in each if one.startswith("!")
+        )
         assert name_fits(",".join(each), name.encode()) == expected, (name, each)

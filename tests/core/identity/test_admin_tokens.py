@@ -25,14 +25,23 @@ def test_a_token_is_found_by_its_hash_until_it_is_revoked(world: World) -> None:
     assert world.last()["target"] == "admin-token revoke grafana"
 
 
-@pytest.mark.parametrize(("name", "role", "token_hash", "code"), [
-    ("", "viewer", HASH, Code.BAD_NAME), ("a/b", "viewer", HASH, Code.BAD_NAME), ("x" * 65, "viewer", HASH,
-                                                                                 Code.BAD_NAME),
-    ("a", "owner", HASH, Code.INVALID), ("a", "", HASH, Code.INVALID), ("a", "viewer", HASH.upper(), Code.INVALID),
-    ("a", "viewer", HASH[1:], Code.INVALID), ("taken", "viewer", "0" * 64, Code.EXISTS),
-    ("other", "viewer", HASH, Code.EXISTS)])
+@pytest.mark.parametrize(
+    ("name", "role", "token_hash", "code"),
+    [
+        ("", "viewer", HASH, Code.BAD_NAME),
+        ("a/b", "viewer", HASH, Code.BAD_NAME),
+        ("x" * 65, "viewer", HASH, Code.BAD_NAME),
+        ("a", "owner", HASH, Code.INVALID),
+        ("a", "", HASH, Code.INVALID),
+        ("a", "viewer", HASH.upper(), Code.INVALID),
+        ("a", "viewer", HASH[1:], Code.INVALID),
+        ("taken", "viewer", "0" * 64, Code.EXISTS),
+        ("other", "viewer", HASH, Code.EXISTS),
+    ],
+)
 def test_an_invalid_or_duplicate_token_is_refused(
-        world: World, name: str, role: str, token_hash: str, code: Code) -> None:
+    world: World, name: str, role: str, token_hash: str, code: Code
+) -> None:
     world.ok(c.AdminTokenAdd("taken", "admin", HASH))
     assert world.refused(c.AdminTokenAdd(name, role, token_hash)) == code
 

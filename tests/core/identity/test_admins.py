@@ -23,8 +23,15 @@ def invited(tmp_path):
 
 
 def sign_in(world, ticket="t", ahead=0):
-    return c.AdminSignIn("ann", world.machine.admins.get("ann").credential, world.now_ms // STEP_MS + ahead, ticket,
-                         "192.0.2.1:1", "hash", b"sealed")
+    return c.AdminSignIn(
+        "ann",
+        world.machine.admins.get("ann").credential,
+        world.now_ms // STEP_MS + ahead,
+        ticket,
+        "192.0.2.1:1",
+        "hash",
+        b"sealed",
+    )
 
 
 def is_in(world, ticket="t"):

@@ -31,19 +31,41 @@ def booted(world: World) -> World:
     return world
 
 
-@pytest.mark.parametrize(("text", "network"), [
-    ("192.0.2.7", "192.0.2.7/32"), ("10.0.0.0/8", "10.0.0.0/8"), ("0.0.0.0/0", "0.0.0.0/0"),
-    ("2001:DB8::0:1", "2001:db8::1/128"), ("2001:db8::/32", "2001:db8::/32"), ("::/0", "::/0"),
-    ("::ffff:192.0.2.7", "192.0.2.7/32"), ("::ffff:192.0.2.0/120", "192.0.2.0/24"),
-])
+@pytest.mark.parametrize(
+    ("text", "network"),
+    [
+        ("192.0.2.7", "192.0.2.7/32"),
+        ("10.0.0.0/8", "10.0.0.0/8"),
+        ("0.0.0.0/0", "0.0.0.0/0"),
+        ("2001:DB8::0:1", "2001:db8::1/128"),
+        ("2001:db8::/32", "2001:db8::/32"),
+        ("::/0", "::/0"),
+        ("::ffff:192.0.2.7", "192.0.2.7/32"),
+        ("::ffff:192.0.2.0/120", "192.0.2.0/24"),
+    ],
+)
 def test_networks_are_normalized(text: str, network: str) -> None:
     assert str(parse_network(text)) == network
     assert parse_network(network) == parse_network(text)
 
 
-@pytest.mark.parametrize("text", ["", "host", "1.2.3", "1.2.3.4.5", "10.0.0.1/8", "10.0.0.0/33", "::1/129",
-                                  "fe80::1%eth0",
-                                  "1.2.3.4\n", "1.2.3.4/24/24", "\u0661.2.3.4", "x" * 500])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "host",
+        "1.2.3",
+        "1.2.3.4.5",
+        "10.0.0.1/8",
+        "10.0.0.0/33",
+        "::1/129",
+        "fe80::1%eth0",
+        "1.2.3.4\n",
+        "1.2.3.4/24/24",
+        "\u0661.2.3.4",
+        "x" * 500,
+    ],
+)
 def test_an_invalid_network_is_refused_in_one_line(booted: World, text: str) -> None:
     with pytest.raises(ValueError) as error:
         parse_network(text)
@@ -52,26 +74,49 @@ def test_an_invalid_network_is_refused_in_one_line(booted: World, text: str) -> 
     assert booted.refused(c.BanRemove(text)) == Code.INVALID
 
 
-@pytest.mark.parametrize(("text", "address"), [
-    ("192.0.2.7:5000", "192.0.2.7"), ("192.0.2.7", "192.0.2.7"), ("[2001:db8::1]:22", "2001:db8::1"),
-    ("2001:db8::1", "2001:db8::1"), ("[::ffff:192.0.2.7]:1", "192.0.2.7"), ("::ffff:192.0.2.7", "192.0.2.7"),
-    ("[fe80::1%eth0]:22", "fe80::1"), ("", None), ("host:22", None), ("(others)", None),
-])
+@pytest.mark.parametrize(
+    ("text", "address"),
+    [
+        ("192.0.2.7:5000", "192.0.2.7"),
+        ("192.0.2.7", "192.0.2.7"),
+        ("[2001:db8::1]:22", "2001:db8::1"),
+        ("2001:db8::1", "2001:db8::1"),
+        ("[::ffff:192.0.2.7]:1", "192.0.2.7"),
+        ("::ffff:192.0.2.7", "192.0.2.7"),
+        ("[fe80::1%eth0]:22", "fe80::1"),
+        ("", None),
+        ("host:22", None),
+        ("(others)", None),
+    ],
+)
 def test_the_host_is_parsed_from_a_connection_address(text: str, address: str | None) -> None:
     assert parse_host(text) == (None if address is None else ipaddress.ip_address(address))
 
 
-@pytest.mark.parametrize(("text", "dangerous"), [
-    ("0.0.0.0/0", True), ("::/0", True), ("127.0.0.1", True), ("127.0.0.0/8", True), ("::1", True),
-    ("64.0.0.0/2", True), ("::/1", True), ("10.0.0.0/8", False), ("192.0.2.7", False), ("2001:db8::/32", False),
-])
+@pytest.mark.parametrize(
+    ("text", "dangerous"),
+    [
+        ("0.0.0.0/0", True),
+        ("::/0", True),
+        ("127.0.0.1", True),
+        ("127.0.0.0/8", True),
+        ("::1", True),
+        ("64.0.0.0/2", True),
+        ("::/1", True),
+        ("10.0.0.0/8", False),
+        ("192.0.2.7", False),
+        ("2001:db8::/32", False),
+    ],
+)
 def test_bans_that_could_lock_out_the_administrator_are_detected(text: str, dangerous: bool) -> None:
     assert (danger_of(parse_network(text)) is not None) == dangerous
 
 
 def test_nobody_logs_in_from_a_banned_address(booted: World) -> None:
     assert booted.ok(c.BanAdd("192.0.2.0/24", reason="scans\n", actor="op")) == {
-        "network": "192.0.2.0/24", "sessions": []}
+        "network": "192.0.2.0/24",
+        "sessions": [],
+    }
     assert booted.last()["target"] == "ban add 192.0.2.0/24: scans\\u000a" and booted.last()["user"] == "op"
     assert booted.refused(login("192.0.2.9:1")) == Code.PERMISSION
     assert booted.refused(login("[::ffff:192.0.2.9]:1")) == Code.PERMISSION
@@ -129,7 +174,8 @@ def test_a_second_ban_of_a_network_replaces_the_first(booted: World) -> None:
 
 
 def test_a_ban_with_an_invalid_expiry_or_beyond_the_limit_is_refused(
-        booted: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    booted: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for until in (-1, 1, booted.now_ms, bans.MAX_UNTIL_MS + 1, (1 << 63) - 1):
         assert booted.refused(c.BanAdd("192.0.2.7", until)) == Code.INVALID
     booted.ok(c.BanAdd("192.0.2.6", bans.MAX_UNTIL_MS))
@@ -140,6 +186,7 @@ def test_a_ban_with_an_invalid_expiry_or_beyond_the_limit_is_refused(
 
 def test_a_rejected_entry_leaves_no_ban_in_memory(booted: World, monkeypatch: pytest.MonkeyPatch) -> None:
     booted.ok(c.BanAdd("192.0.2.6"))
+
     def fail(*_: object) -> None:
         assert booted.machine.bans.match(parse_host("192.0.2.7"), booted.now_ms) is not None  # now it is in memory
         raise ZeroDivisionError
@@ -156,8 +203,10 @@ ADDRESSES = st.ip_addresses().filter(lambda a: a.version == 4 or a.ipv4_mapped i
 @given(st.lists(st.tuples(ADDRESSES, st.integers(0, 128)), max_size=12), ADDRESSES, st.integers(0, 128))
 def test_the_ban_lookup_matches_a_linear_search(drawn, address, near) -> None:
     state = type("State", (), {"db": database.open_state(":memory:"), "now_ms": 0})()
-    networks = {ipaddress.ip_network((int(a) if a.version == 6 else a, min(length, a.max_prefixlen)), strict=False)
-                for a, length in [*drawn, (address, near)]}
+    networks = {
+        ipaddress.ip_network((int(a) if a.version == 6 else a, min(length, a.max_prefixlen)), strict=False)
+        for a, length in [*drawn, (address, near)]
+    }
     networks = {parse_network(str(network)) for network in networks}
     for network in networks:
         state.db.execute("INSERT INTO bans VALUES (?, 0, '', '', 0)", (str(network),))

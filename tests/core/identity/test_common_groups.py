@@ -33,27 +33,44 @@ def test_the_helpdesk_can_manage_only_its_own_users(w):
     assert w.refused(c.UserSet("bob", "new", actor=DESK)) == Code.NO_USER
 
 
-@pytest.mark.parametrize("command", [
-    change("set user ann", DESK, groups=["sales"]), change("set user ann", DESK, groups=["all"]),
-    change("set user ann", DESK, groups=["all", "robots"]), change("add user cy", DESK, groups=["robots"]),
-    change("set user ann", DESK, totp_exempt=True), change("add user cy", DESK, groups=["sales"], totp_exempt=True),
-    change("add user cy", DESK, groups=["sales", "all"]), change("leave user ann", DESK, group="all"),
-    change("set user ann", DESK, ftp_accepted_certificates=f"SHA256:{'1' * 64}@2099-01-01T00:00:00Z"),
-    change("import user ann", DESK, record={}), change("remove user ann", DESK), c.UserRemove("ann", DESK)])
+@pytest.mark.parametrize(
+    "command",
+    [
+        change("set user ann", DESK, groups=["sales"]),
+        change("set user ann", DESK, groups=["all"]),
+        change("set user ann", DESK, groups=["all", "robots"]),
+        change("add user cy", DESK, groups=["robots"]),
+        change("set user ann", DESK, totp_exempt=True),
+        change("add user cy", DESK, groups=["sales"], totp_exempt=True),
+        change("add user cy", DESK, groups=["sales", "all"]),
+        change("leave user ann", DESK, group="all"),
+        change("set user ann", DESK, ftp_accepted_certificates=f"SHA256:{'1' * 64}@2099-01-01T00:00:00Z"),
+        change("import user ann", DESK, record={}),
+        change("remove user ann", DESK),
+        c.UserRemove("ann", DESK),
+    ],
+)
 def test_the_helpdesk_cannot_lift_the_requirement(w, command):
     assert w.refused(command) == Code.PERMISSION
 
 
-@pytest.mark.parametrize("fields", [
-    {"keeps_managers": False}, {"links": "share"}, {"managers": ["other"]},
-    {"grants": [{"folder": "f", "at": "/f", "path": "/", "rights": "all"}]}])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"keeps_managers": False},
+        {"links": "share"},
+        {"managers": ["other"]},
+        {"grants": [{"folder": "f", "at": "/f", "path": "/", "rights": "all"}]},
+    ],
+)
 def test_a_group_that_grants_something_or_is_not_common_excludes_the_helpdesk(w, fields):
     w.do("set group all", **fields)
     assert w.refused(c.UserSet("ann", "new", actor=DESK)) == Code.NO_USER
 
 
-@pytest.mark.parametrize("fields", [
-    {"totp_required": True}, {"trash_s": 60}, {"self_service_off": True}, {"link_protection": "code"}])
+@pytest.mark.parametrize(
+    "fields", [{"totp_required": True}, {"trash_s": 60}, {"self_service_off": True}, {"link_protection": "code"}]
+)
 def test_a_user_moves_between_the_managers_groups_only_if_the_requirements_remain(w, fields):
     w.do("add group strict", managers=["token:desk"], **fields)
     w.do("add user cy", groups=["strict"])

@@ -34,10 +34,19 @@ def test_the_parents_of_a_mount_point_are_visible_and_read_only(w):
     w.grant("user ann", "all", at="/out/acme")
     assert (w.names(), w.names("out"), w.names("out/acme/d")) == ([b"out", b"z"], [b"acme"], [b"x"])
     assert [[row[0] for row in w.machine.namespace.rows("ann", (), after, 1)] for after in (None, b"out", b"z")] == [
-        [b"out"], [b"z"], []]
-    for command in (c.BeginUpload(w.ann, path("out/y")), c.Mkdir(w.ann, path("out/y")), rename(w.ann, "out", "y"),
-                    rename(w.ann, "out/acme", "y"), rename(w.ann, "z", "out/z"), c.Rmdir(w.ann, path("out")),
-                    c.SetStat(w.ann, path("out"), c.Attrs(mode=0))):
+        [b"out"],
+        [b"z"],
+        [],
+    ]
+    for command in (
+        c.BeginUpload(w.ann, path("out/y")),
+        c.Mkdir(w.ann, path("out/y")),
+        rename(w.ann, "out", "y"),
+        rename(w.ann, "out/acme", "y"),
+        rename(w.ann, "z", "out/z"),
+        c.Rmdir(w.ann, path("out")),
+        c.SetStat(w.ann, path("out"), c.Attrs(mode=0)),
+    ):
         assert w.refused(command) == DENIED
     assert w.refused(c.Rmdir(w.ann, path("out/acme"))) == Code.BUSY
     assert w.refused(c.Mkdir(w.ann, path("out"))) == Code.EXISTS
@@ -59,9 +68,15 @@ def test_a_drop_box_hides_other_files_and_lets_clients_finish_their_own_uploads(
     assert [w.stat("f/y")[key] for key in ("size", "mtime", "mode")] == [5, 1, 0o100644]
     w.now_ms += FRESH_MS + 1
     w.ok(c.NoOp())
-    for command in (rename(w.ann, "f/y", "f/z"), rename(w.ann, "f/bobs.tmp", "f/z"), rename(w.ann, "f/y", "y"),
-                    c.SetStat(w.ann, path("f/d/x"), times), c.Symlink(w.ann, path("f/l"), b"d/x"),
-                    c.Link(w.ann, path("f/d/x"), path("x")), c.OpenRead(w.ann, path("f/y"))):
+    for command in (
+        rename(w.ann, "f/y", "f/z"),
+        rename(w.ann, "f/bobs.tmp", "f/z"),
+        rename(w.ann, "f/y", "y"),
+        c.SetStat(w.ann, path("f/d/x"), times),
+        c.Symlink(w.ann, path("f/l"), b"d/x"),
+        c.Link(w.ann, path("f/d/x"), path("x")),
+        c.OpenRead(w.ann, path("f/y")),
+    ):
         assert w.refused(command) == DENIED
 
 
@@ -112,8 +127,11 @@ def test_a_grant_on_one_path_shows_only_that_path_and_its_parents(w):
 def test_a_directory_moves_to_another_folder_under_its_quota_and_the_users_limits(w):
     w.grant("user bob", "drop-box", "g")
     move = rename(w.bob, "f/d", "g/d")
-    for whose, limit, value, code in (("folder g", "quota_bytes", 6, Code.QUOTA), ("group all", "names", "!x", DENIED),
-                                      ("user bob", "max_upload_bytes", 6, Code.LIMIT)):
+    for whose, limit, value, code in (
+        ("folder g", "quota_bytes", 6, Code.QUOTA),
+        ("group all", "names", "!x", DENIED),
+        ("user bob", "max_upload_bytes", 6, Code.LIMIT),
+    ):
         w.do(f"set {whose}", **{limit: value})
         assert w.refused(move) == code
         w.do(f"set {whose}", **{limit: type(value)()})
@@ -132,8 +150,12 @@ def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w
     browser, catalog = w.machine.browser, w.machine.catalog
     w.grant("user ann", "all", at="/in")
     uploads = []
-    for session, name, size in ((w.bob, "f/d/big", 100), (w.ann, "in/d/big", 20), (w.ann, "in/top", 3),
-                                (w.ann, "own", 4000)):
+    for session, name, size in (
+        (w.bob, "f/d/big", 100),
+        (w.ann, "in/d/big", 20),
+        (w.ann, "in/top", 3),
+        (w.ann, "own", 4000),
+    ):
         uploads.append(w.begin(session, name)["upload"])
         w.checkpoint(session, uploads[-1], size)
     w.ok(c.EndUpload(w.bob, uploads[0]))
@@ -145,7 +167,11 @@ def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w
     ended, in_progress = browser.partials("/:f/d", 0, 10)
     assert (ended.expires_ms - ended.touched_ms, in_progress.expires_ms) == (24 * 3600 * 1000, None)
     assert [browser.partials(where, 0, 10).code for where in ("/:f/d/x", "/:f/none", "/:none", "/nobody")] == [
-        Code.NOT_A_DIRECTORY, Code.NOT_FOUND, Code.NOT_FOUND, Code.NO_USER]
+        Code.NOT_A_DIRECTORY,
+        Code.NOT_FOUND,
+        Code.NOT_FOUND,
+        Code.NO_USER,
+    ]
     assert (catalog.partial_bytes("folder", "f"), catalog.partial_bytes("user", "ann")) == (123, 4000)
     assert (catalog.total_partial_bytes(), w.stored("folder f")) == (4123, (1, 130))
 

@@ -32,8 +32,9 @@ def login_fields(w, address="192.0.2.1:5000"):
 
 
 def refusal(w, fingerprint="", name="", *, is_tls=True, address="192.0.2.1:5000"):
-    outcome = w.apply(c.FtpLogin(*login_fields(w, address), protocol="ftps", is_tls=is_tls, fingerprint=fingerprint,
-                                 common_name=name))
+    outcome = w.apply(
+        c.FtpLogin(*login_fields(w, address), protocol="ftps", is_tls=is_tls, fingerprint=fingerprint, common_name=name)
+    )
     return outcome.rejection.text if outcome.rejection else ""
 
 
@@ -73,9 +74,14 @@ def test_the_listed_fingerprints_revoke_an_accepted_certificate_and_never_become
     assert [refusal(w), refusal(w, ONE_ID)] == [NONE, NO_USAGE + ONE_ID]
 
 
-@pytest.mark.parametrize("requirement", [
-    change("set user ann", ftp_certificate_required=True), change("set group all", ftp_certificate_required=True),
-    c.ConfigSet("ftp.require_client_certificate", "on")])
+@pytest.mark.parametrize(
+    "requirement",
+    [
+        change("set user ann", ftp_certificate_required=True),
+        change("set group all", ftp_certificate_required=True),
+        c.ConfigSet("ftp.require_client_certificate", "on"),
+    ],
+)
 def test_a_required_certificate_cannot_be_avoided_by_plain_ftp(w, requirement):
     w.ok(c.ConfigSet("ftp.plain_networks", "0.0.0.0/0"))
     w.ok(requirement)
@@ -105,15 +111,17 @@ def test_client_cas_are_stored_on_one_line_whatever_surrounds_them(w):
     assert [certificate_lists.pem_of(one) for one in certificate_lists.parse(stored)] == pems
     assert w.refused(c.ConfigSet("ftp.client_cas", "ca.crt")) == Code.INVALID
     assert certificate_lists.fingerprints_of("sha256 Fingerprint=" + ":".join(["11"] * 32) + f", {OTHER}") == (
-        f"{ONE},{OTHER}")
+        f"{ONE},{OTHER}"
+    )
 
 
 def test_a_change_of_the_client_cas_cannot_bring_back_one_that_was_removed_meanwhile(w):
     first, second = (certificate_lists.parse(trustme.CA().cert_pem.bytes().decode()) for _ in range(2))
 
     def replace(old, new):
-        return change("set option ftp.client_cas", expected=certificate_lists.render(old),
-                      value=certificate_lists.render(new))
+        return change(
+            "set option ftp.client_cas", expected=certificate_lists.render(old), value=certificate_lists.render(new)
+        )
 
     w.ok(replace((), first))
     w.ok(replace(first, ()))

@@ -20,10 +20,16 @@ class Site(Tenants):
         self.do("set group all", protocols="all")
 
     def attempt(self, source="", user="ann", address="192.0.2.1:5000", member="id-n1"):
-        return c.ProtocolLogin(member, self.machine.members.epoch(member), user, address,
-                               source.replace(":", " ") if "link" in source else source.partition(":")[0] or "password",
-                               self.machine.users.get(user).credential,
-                               protocol="https", source=source)
+        return c.ProtocolLogin(
+            member,
+            self.machine.members.epoch(member),
+            user,
+            address,
+            source.replace(":", " ") if "link" in source else source.partition(":")[0] or "password",
+            self.machine.users.get(user).credential,
+            protocol="https",
+            source=source,
+        )
 
     def https(self, *arguments, **options):
         return self.ok(self.attempt(*arguments, **options))["session"]
@@ -95,8 +101,10 @@ def test_a_manager_reaches_only_the_keys_of_its_users(site):
     assert site.refused(c.ApiKeyRevoke("cy", site.key(user="cy"), "admin token meg")) == Code.NO_USER
 
 
-@pytest.mark.parametrize("command", [
-    c.UserSet("ann", password_hash="new"), change("set user ann", password_hash="new"), c.UserTotp("ann", b"sealed")])
+@pytest.mark.parametrize(
+    "command",
+    [c.UserSet("ann", password_hash="new"), change("set user ann", password_hash="new"), c.UserTotp("ann", b"sealed")],
+)
 def test_a_new_password_or_second_factor_ends_only_the_sessions_that_cache_the_password(site, command):
     cached = site.https()
     others = [site.https(f"api-key:{site.key()}"), site.login("ann"), site.https(user="bob")]

@@ -26,29 +26,50 @@ KEY = key_line(1)
 BLOB = base64.b64decode(KEY.split()[1])
 
 
-@pytest.mark.parametrize(("options", "limits"), [
-    ('from="10.0.0.0/8,!10.1.2.3",expiry-time="20270301Z"',
-     KeyRestrictions(("10.0.0.0/8", "!10.1.2.3/32"), 1803859200000)),
-    ('FROM="192.0.2.*, 2001:DB8::/32",no-pty', KeyRestrictions(("192.0.2.*", "2001:db8::/32"))),
-    ('expiry-time="202703011830"', KeyRestrictions((), 1803925800000)),
-    ('expiry-time="20270301183059utc"', KeyRestrictions((), 1803925859000)),
-    ('expiry-time="19700101"', KeyRestrictions((), 1)),
-    ("restrict", KeyRestrictions()), ('no-port-forwarding,command="internal-sftp"', KeyRestrictions()),
-])
+@pytest.mark.parametrize(
+    ("options", "limits"),
+    [
+        (
+            'from="10.0.0.0/8,!10.1.2.3",expiry-time="20270301Z"',
+            KeyRestrictions(("10.0.0.0/8", "!10.1.2.3/32"), 1803859200000),
+        ),
+        ('FROM="192.0.2.*, 2001:DB8::/32",no-pty', KeyRestrictions(("192.0.2.*", "2001:db8::/32"))),
+        ('expiry-time="202703011830"', KeyRestrictions((), 1803925800000)),
+        ('expiry-time="20270301183059utc"', KeyRestrictions((), 1803925859000)),
+        ('expiry-time="19700101"', KeyRestrictions((), 1)),
+        ("restrict", KeyRestrictions()),
+        ('no-port-forwarding,command="internal-sftp"', KeyRestrictions()),
+    ],
+)
 def test_authorized_keys_options_are_parsed(options: str, limits: KeyRestrictions) -> None:
     line, _, parsed = parse_key_line(f"{options}  {KEY}\n")
     assert (line, parsed) == (KEY, limits)
 
 
-@pytest.mark.parametrize(("options", "said"), [
-    ('command="cat \\"a b\\""', "option command"), ("cert-authority", "option cert-authority"), ("pty", "option pty"),
-    ('restrict="x"', "option restrict"), ("no-touch-required", "option no-touch-required"),
-    ('from="*.example.com"', "host names"), ('from="gate"', "host names"), ('from="10.1.2.3/8"', "10.0.0.0/8"),
-    ("from", "no address"), ('from=""', "no address"), ('from="10.0.0.1,"', "no address"),
-    ('from="!10.0.0.1"', "like *"), ('from="::1",from="::2"', "twice"), ('expiry-time="2027-03-01"', "20270301Z"),
-    ('expiry-time="20271301"', "20270301Z"), ("no-pty,", "damaged"), (",", "damaged"),
-    ('from="1.2.3.4"no-pty', "damaged"), ("no\u0130", "damaged"),
-])
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ('command="cat \\"a b\\""', "option command"),
+        ("cert-authority", "option cert-authority"),
+        ("pty", "option pty"),
+        ('restrict="x"', "option restrict"),
+        ("no-touch-required", "option no-touch-required"),
+        ('from="*.example.com"', "host names"),
+        ('from="gate"', "host names"),
+        ('from="10.1.2.3/8"', "10.0.0.0/8"),
+        ("from", "no address"),
+        ('from=""', "no address"),
+        ('from="10.0.0.1,"', "no address"),
+        ('from="!10.0.0.1"', "like *"),
+        ('from="::1",from="::2"', "twice"),
+        ('expiry-time="2027-03-01"', "20270301Z"),
+        ('expiry-time="20271301"', "20270301Z"),
+        ("no-pty,", "damaged"),
+        (",", "damaged"),
+        ('from="1.2.3.4"no-pty', "damaged"),
+        ("no\u0130", "damaged"),
+    ],
+)
 def test_an_unsupported_key_option_is_named_in_one_line(options: str, said: str) -> None:
     with pytest.raises(Refuse) as refusal:
         parse_key_line(f"{options} {KEY}")
@@ -60,13 +81,22 @@ def test_sources_are_bounded() -> None:
         parse_sources(",".join(f"10.0.{n // 256}.{n % 256}" for n in range(MAX_SOURCES + 1)))
 
 
-@pytest.mark.parametrize(("sources", "address", "taken"), [
-    ("10.0.0.0/8,!10.1.2.3", "10.9.9.9:22", True), ("10.0.0.0/8,!10.1.2.3", "10.1.2.3:22", False),
-    ("!10.1.2.3,10.0.0.0/8", "10.1.2.3:22", False), ("10.0.0.0/8", "11.0.0.1:22", False),
-    ("10.0.0.0/8", "[::ffff:10.0.0.1]:22", True), ("2001:db8::/32", "[2001:db8::9]:22", True),
-    ("192.0.2.?", "192.0.2.7:1", True), ("192.0.2.?", "192.0.2.77:1", False), ("2001:db8:*", "[2001:db8::9]:1", True),
-    ("*", "no address", False), ("*," + "*1" * 16, "111.111.111.111:1", True),
-])
+@pytest.mark.parametrize(
+    ("sources", "address", "taken"),
+    [
+        ("10.0.0.0/8,!10.1.2.3", "10.9.9.9:22", True),
+        ("10.0.0.0/8,!10.1.2.3", "10.1.2.3:22", False),
+        ("!10.1.2.3,10.0.0.0/8", "10.1.2.3:22", False),
+        ("10.0.0.0/8", "11.0.0.1:22", False),
+        ("10.0.0.0/8", "[::ffff:10.0.0.1]:22", True),
+        ("2001:db8::/32", "[2001:db8::9]:22", True),
+        ("192.0.2.?", "192.0.2.7:1", True),
+        ("192.0.2.?", "192.0.2.77:1", False),
+        ("2001:db8:*", "[2001:db8::9]:1", True),
+        ("*", "no address", False),
+        ("*," + "*1" * 16, "111.111.111.111:1", True),
+    ],
+)
 def test_source_patterns_match_as_in_openssh(sources: str, address: str, taken: bool) -> None:
     assert admits(parse_sources(sources), parse_host(address)) is taken
 
@@ -86,8 +116,15 @@ def test_limits_beside_a_line_are_prepended_to_its_options() -> None:
 def login(world: World, **changes: Any) -> c.Login:
     user = world.machine.users.get("ann")
     assert user is not None
-    given = {"member": "id-n1", "epoch": world.machine.members.epoch("id-n1") or world.boot(), "user": "ann",
-             "address": "192.0.2.1:5000", "method": "publickey", "credential": user.credential, "key": BLOB}
+    given = {
+        "member": "id-n1",
+        "epoch": world.machine.members.epoch("id-n1") or world.boot(),
+        "user": "ann",
+        "address": "192.0.2.1:5000",
+        "method": "publickey",
+        "credential": user.credential,
+        "key": BLOB,
+    }
     return c.Login(**{**given, **changes})
 
 

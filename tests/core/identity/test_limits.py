@@ -20,8 +20,9 @@ HERE, THERE = "192.0.2.1:5000", "198.51.100.1:5000"
 
 
 def login(w, user="ann", address=HERE):
-    return c.Login("id-n3", w.machine.members.epoch("id-n3"), user, address, "password",
-                   w.machine.users.get(user).credential)
+    return c.Login(
+        "id-n3", w.machine.members.epoch("id-n3"), user, address, "password", w.machine.users.get(user).credential
+    )
 
 
 @pytest.mark.parametrize("limit", [change("set group all", max_sessions=2), c.ConfigSet("limit.sessions", "2")])
@@ -41,18 +42,29 @@ def test_user_and_group_limits_both_apply(w):
     w.publish(w.ann, one, 10)
     assert w.refused(c.Publish(w.ann, two, content(1), w.placement)) == Code.QUOTA
     for name in map(path, ("b", "a.EXE", "a.exe. ")):
-        for command in (c.BeginUpload(w.ann, name), c.Rename(w.ann, path("a1"), name), c.Link(w.ann, path("a1"), name),
-                        c.Symlink(w.ann, name, b"a1")):
+        for command in (
+            c.BeginUpload(w.ann, name),
+            c.Rename(w.ann, path("a1"), name),
+            c.Link(w.ann, path("a1"), name),
+            c.Symlink(w.ann, name, b"a1"),
+        ):
             assert w.refused(command) == Code.PERMISSION
     w.ok(login(w))
     w.now_ms += 86_400_000
     assert w.apply(login(w)).rejection.text == "account expired"
 
 
-@pytest.mark.parametrize(("text", "inside", "outside"), [
-    ("Mon-Fri 08:00-18:00", "05 17:59", "05 18:00"), ("Sun 22-2 Europe/Berlin", "01 01:59", "07 01:00"),
-    ("monday, Wed 8-12", "01 08:00", "01 13:00"), ("Tue 8-12, 14-16", "02 15:00", "03 15:00"),
-    ("Fri-Mon", "07 03:00", "02 03:00"), ("9-24", "06 23:59", "07 00:00")])
+@pytest.mark.parametrize(
+    ("text", "inside", "outside"),
+    [
+        ("Mon-Fri 08:00-18:00", "05 17:59", "05 18:00"),
+        ("Sun 22-2 Europe/Berlin", "01 01:59", "07 01:00"),
+        ("monday, Wed 8-12", "01 08:00", "01 13:00"),
+        ("Tue 8-12, 14-16", "02 15:00", "03 15:00"),
+        ("Fri-Mon", "07 03:00", "02 03:00"),
+        ("9-24", "06 23:59", "07 00:00"),
+    ],
+)
 def test_login_hours_match_only_times_inside_their_range(text, inside, outside):
     held = [parse_hours(text).hold(datetime.fromisoformat(f"2024-01-{time}")) for time in (inside, outside)]
     assert held == [True, False], "the first was a Monday"
@@ -119,11 +131,20 @@ def test_a_manager_cannot_manage_users_who_are_also_in_another_group(w):
     w.do("join user bob", group="staff")
     w.ok(c.UserSet("ann", "hash", actor=eve))
     w.ok(change("add user cy", eve, groups=["all"]))
-    for command in (c.UserSet("bob", "hash", actor=eve), c.UserRemove("bob", eve), c.SessionKill(w.bob, eve),
-                    c.UserAdd("di", actor=eve), c.UserTotp("bob", b"", eve), change("add user di", eve),
-                    change("set user bob", eve, groups=["all"]), change("set user ann", eve, groups=["all", "staff"]),
-                    change("join user ann", eve, group="staff"), change("set user ann", eve, grants=[]),
-                    change("set group all", eve, note="x"), change("set option replicas", eve, value="1")):
+    for command in (
+        c.UserSet("bob", "hash", actor=eve),
+        c.UserRemove("bob", eve),
+        c.SessionKill(w.bob, eve),
+        c.UserAdd("di", actor=eve),
+        c.UserTotp("bob", b"", eve),
+        change("add user di", eve),
+        change("set user bob", eve, groups=["all"]),
+        change("set user ann", eve, groups=["all", "staff"]),
+        change("join user ann", eve, group="staff"),
+        change("set user ann", eve, grants=[]),
+        change("set group all", eve, note="x"),
+        change("set option replicas", eve, value="1"),
+    ):
         assert w.refused(command) in (Code.PERMISSION, Code.NO_USER, Code.NO_SESSION)
     w.grant("user cy", "all")
     assert w.refused(c.UserSet("cy", "hash", actor=eve)) == Code.NO_USER
@@ -132,8 +153,12 @@ def test_a_manager_cannot_manage_users_who_are_also_in_another_group(w):
 
 
 def test_a_staged_plan_is_applied_atomically(w):
-    changes = [Change("add", "user", "cy", {}), Change("remove", "user", "bob", {}),
-               Change("set", "option", "limit.sessions", {"value": "1"}), Change("join", "user", "cy", {"group": "x"})]
+    changes = [
+        Change("add", "user", "cy", {}),
+        Change("remove", "user", "bob", {}),
+        Change("set", "option", "limit.sessions", {"value": "1"}),
+        Change("join", "user", "cy", {"group": "x"}),
+    ]
     data = encode(changes)
     step = Arrange(data[9:], "", "plan", 1)
     assert w.refused(step) == Code.CONFLICT

@@ -29,17 +29,24 @@ class Model:
     def at(self, user, where):
         """(the file, the rights, the rule)."""
         holders = [f"user {user}", *(f"group {name}" for name in sorted(self.groups[user]))]
-        mine = [(holder, at, inside, *given) for holder in holders for (whose, at, inside), given in self.grants.items()
-                if whose == holder and where[:len(at)] == at]
+        mine = [
+            (holder, at, inside, *given)
+            for holder in holders
+            for (whose, at, inside), given in self.grants.items()
+            if whose == holder and where[: len(at)] == at
+        ]
         if not mine:
             return (f"user {user}", where), set(WORDS), ()
         _, mount, _, folder, _ = max(mine, key=lambda one: len(one[1]))
-        rest = where[len(mount):]
-        fitting = [((len(inside), holder == holders[0]), rights) for holder, at, inside, name, rights in mine
-                   if (at, name) == (mount, folder) and rest[:len(inside)] == inside]
+        rest = where[len(mount) :]
+        fitting = [
+            ((len(inside), holder == holders[0]), rights)
+            for holder, at, inside, name, rights in mine
+            if (at, name) == (mount, folder) and rest[: len(inside)] == inside
+        ]
         best = max((rank for rank, _ in fitting), default=(0, False))
         rights = {right for rank, some in fitting if rank == best for right in some}
-        return (f"folder {folder}", rest), rights, where[:len(mount) + best[0]]
+        return (f"folder {folder}", rest), rights, where[: len(mount) + best[0]]
 
 
 def rearrange(rng, w, model):
@@ -67,15 +74,21 @@ def operate(rng, w, model):
     assert set(words_of(w.machine.namespace.view(user).rule(one).rights)) == rights
     listed = w.machine.namespace.list(user, one[:-1])
     assert (isinstance(listed, list) and one[-1] in [entry["name"] for entry in listed]) == (
-        file in files and "list" in rights)
-    may_move = ("rename" in rights if rule == other_rule else {"rename", "read", "delete"} <= rights
-                and "write" in there) and (other not in files or "overwrite" in there)
-    command, allowed = rng.choice([
-        *2 * [(c.BeginUpload(session, one, truncate=True), ("overwrite" if file in files else "write") in rights)],
-        (c.OpenRead(session, one), "read" in rights), (c.Remove(session, one), "delete" in rights),
-        (c.SetStat(session, one, c.Attrs(mode=0o600)), "attributes" in rights),
-        (c.Rename(session, one, two, replace=True), may_move), (c.Mkdir(session, (*one[:-1], b"d")), "mkdir" in rights),
-    ])
+        file in files and "list" in rights
+    )
+    may_move = (
+        "rename" in rights if rule == other_rule else {"rename", "read", "delete"} <= rights and "write" in there
+    ) and (other not in files or "overwrite" in there)
+    command, allowed = rng.choice(
+        [
+            *2 * [(c.BeginUpload(session, one, truncate=True), ("overwrite" if file in files else "write") in rights)],
+            (c.OpenRead(session, one), "read" in rights),
+            (c.Remove(session, one), "delete" in rights),
+            (c.SetStat(session, one, c.Attrs(mode=0o600)), "attributes" in rights),
+            (c.Rename(session, one, two, replace=True), may_move),
+            (c.Mkdir(session, (*one[:-1], b"d")), "mkdir" in rights),
+        ]
+    )
     outcome, kind = w.apply(command), type(command)
     is_possible = file in files or kind in (c.BeginUpload, c.Mkdir)
     if kind is c.Mkdir and not outcome.ok and outcome.rejection.code == Code.EXISTS:

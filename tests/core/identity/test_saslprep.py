@@ -33,10 +33,16 @@ def test_a_valid_login_name_is_preserved_in_composed_form(name: str) -> None:
     assert login_name(unicodedata.normalize("NFD", name)) == name, "typed on a system that takes letters apart"
 
 
-@pytest.mark.parametrize(("name", "said"), [
-    ("labor²", "'²' (U+00B2) in a user name reaches the server as '2'"), ("labor²", "call the user labor2"),
-    ("x😀", "'😀' (U+1F600) cannot be"), ("ﬁles", "call the user files"), ("aשb", "from right to left"),
-])
+@pytest.mark.parametrize(
+    ("name", "said"),
+    [
+        ("labor²", "'²' (U+00B2) in a user name reaches the server as '2'"),
+        ("labor²", "call the user labor2"),
+        ("x😀", "'😀' (U+1F600) cannot be"),
+        ("ﬁles", "call the user files"),
+        ("aשb", "from right to left"),
+    ],
+)
 def test_credentials_that_could_never_log_in_are_refused_with_the_character(name: str, said: str) -> None:
     with pytest.raises(ValueError) as refusal:
         login_name(name)

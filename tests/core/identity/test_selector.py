@@ -5,10 +5,23 @@ import pytest
 from raftmft.core.identity.access.selector import Selector, checked_exclusions
 
 
-@pytest.mark.parametrize(("path", "unmet"), [
-    (".in/a.csv", ""), (".in/eu/A.CSV", ""), (".in", "path"), (".inbox/a.csv", "path"), (".in/a.xml", "names"),
-    (".in/eu/Archive/2019/a.csv", "exclude"), (".in/archives/a.csv", ""), (".in/.trash/a.csv", "exclude"),
-    (".in/tmp/a.csv", "exclude"), (".in/eu/tmp/a.csv", ""), (".in/us/x/old.csv", "exclude"), (".in/test/a.csv", "")])
+@pytest.mark.parametrize(
+    ("path", "unmet"),
+    [
+        (".in/a.csv", ""),
+        (".in/eu/A.CSV", ""),
+        (".in", "path"),
+        (".inbox/a.csv", "path"),
+        (".in/a.xml", "names"),
+        (".in/eu/Archive/2019/a.csv", "exclude"),
+        (".in/archives/a.csv", ""),
+        (".in/.trash/a.csv", "exclude"),
+        (".in/tmp/a.csv", "exclude"),
+        (".in/eu/tmp/a.csv", ""),
+        (".in/us/x/old.csv", "exclude"),
+        (".in/test/a.csv", ""),
+    ],
+)
 def test_a_file_must_match_every_condition(path, unmet):
     selector = Selector((b".in",), "*.csv,!test", ["archive/", ".*", "/tmp", "us/*old.csv"])
     assert selector.unmet(tuple(path.encode().split(b"/"))) == unmet

@@ -27,7 +27,11 @@ def test_a_login_creates_a_session_whose_id_is_its_log_index(world: World) -> No
     assert row is not None and (row.user, row.member, row.epoch, row.started_ms) == ("ann", "id-n1", 1, world.now_ms)
     record = world.last()
     assert (record["kind"], record["user"], record["session"], record["address"]) == (
-        "login", "ann", world.index, "192.0.2.1:5000")
+        "login",
+        "ann",
+        world.index,
+        "192.0.2.1:5000",
+    )
 
 
 def test_each_invalid_login_is_refused_with_its_own_code(world: World) -> None:
@@ -74,10 +78,18 @@ def test_every_command_of_an_ended_session_is_refused(world: World) -> None:
     upload = world.begin(session, "f")["upload"]
     world.ok(c.Logout(session))
     manifest, placement = EMPTY, world.placement
-    for command in (c.OpenRead(session, path("f")), c.BeginUpload(session, path("f")), c.Mkdir(session, path("d")),
-                    c.Checkpoint(session, upload, manifest, placement), c.Publish(session, upload, manifest, placement),
-                    c.EndUpload(session, upload), c.Rmdir(session, path("d")), c.Remove(session, path("f")),
-                    c.Rename(session, path("f"), path("g")), c.SetStat(session, path("f"), c.Attrs(mode=0))):
+    for command in (
+        c.OpenRead(session, path("f")),
+        c.BeginUpload(session, path("f")),
+        c.Mkdir(session, path("d")),
+        c.Checkpoint(session, upload, manifest, placement),
+        c.Publish(session, upload, manifest, placement),
+        c.EndUpload(session, upload),
+        c.Rmdir(session, path("d")),
+        c.Remove(session, path("f")),
+        c.Rename(session, path("f"), path("g")),
+        c.SetStat(session, path("f"), c.Attrs(mode=0)),
+    ):
         assert world.refused(command) == Code.NO_SESSION, command
 
 
@@ -143,7 +155,12 @@ def test_an_open_pins_the_published_version_and_is_audited(world: World) -> None
     published = world.put(session, "f", 3_000_000, seed=4)
     value = world.ok(c.OpenRead(session, path("f")))
     assert (value["open"], value["file"], value["version"], value["size"], value["depth"]) == (
-        world.index, published["file"], published["version"], 3_000_000, 0)
+        world.index,
+        published["file"],
+        published["version"],
+        3_000_000,
+        0,
+    )
     assert len(value["ids"]) == 3 * 32 and value["attrs"] == world.stat("f")
     record = world.last()
     assert (record["kind"], record["path"], record["size"], record["session"]) == ("open", "/f", 3_000_000, session)
@@ -259,7 +276,10 @@ def test_excess_reads_with_an_unknown_outcome_share_one_record(world: World, mon
         world.ok(c.OpenRead(session, path("f")))
     world.boot("id-n1")
     assert [r["outcome"] for r in world.machine.audit.query(kind="read_end")] == [
-        "finish unknown", "finish unknown", "finish unknown, 3 more reads"]
+        "finish unknown",
+        "finish unknown",
+        "finish unknown, 3 more reads",
+    ]
     assert world.machine.opens.count() == 0
 
 
@@ -317,7 +337,11 @@ def test_refused_logins_are_recorded_with_their_counts(world: World) -> None:
     world.ok(c.LoginRefused("id-n1", (("192.0.2.9", "root", "unknown user", 1), ("192.0.2.9", "x" * 999, "bad", 40))))
     one, two = world.machine.audit.query(kind="login_refused")
     assert (one["address"], one["user"], one["outcome"], one["member"]) == (
-        "192.0.2.9", "root", "unknown user", "id-n1")
+        "192.0.2.9",
+        "root",
+        "unknown user",
+        "id-n1",
+    )
     assert two["outcome"] == "bad, 40 times" and len(two["user"]) <= 256
 
 

@@ -11,8 +11,16 @@ pytestmark = pytest.mark.slow
 
 
 def start(r, user="ann"):
-    return r.ok(c.Login("id-n1", r.machine.members.epoch("id-n1"), user, "192.0.2.1:5000", "publickey",
-                        r.machine.users.get(user).credential)).get("start", "/")
+    return r.ok(
+        c.Login(
+            "id-n1",
+            r.machine.members.epoch("id-n1"),
+            user,
+            "192.0.2.1:5000",
+            "publickey",
+            r.machine.users.get(user).credential,
+        )
+    ).get("start", "/")
 
 
 def test_the_users_setting_overrides_that_of_the_first_group(r):
@@ -24,8 +32,10 @@ def test_the_users_setting_overrides_that_of_the_first_group(r):
     assert (start(r), start(r, "bob")) == ("/", "/home/bob")
 
 
-@pytest.mark.parametrize(("rights", "directory", "expected"), [
-    ("drop-box", "/t/new", "/t/new"), ("read-only", "/t/new", "/"), ("read-only", "/t", "/t"), ("none", "/t", "/")])
+@pytest.mark.parametrize(
+    ("rights", "directory", "expected"),
+    [("drop-box", "/t/new", "/t/new"), ("read-only", "/t/new", "/"), ("read-only", "/t", "/t"), ("none", "/t", "/")],
+)
 def test_a_directory_in_a_folder_depends_on_the_rights(r, rights, directory, expected):
     r.do("add folder t")
     r.grant("user ann", rights, "t")

@@ -38,8 +38,17 @@ def test_a_login_creates_the_subdirectory_so_that_others_can_deliver_there(r):
 
 def test_an_https_login_creates_the_subdirectory_so_that_a_request_link_can_use_it(r):
     r.do("set user bob", protocols="https", links="request")
-    session = r.ok(c.ProtocolLogin("id-n1", r.machine.members.epoch("id-n1"), "bob", "192.0.2.1:5000", "password",
-                                   r.machine.users.get("bob").credential, protocol="https"))["session"]
+    session = r.ok(
+        c.ProtocolLogin(
+            "id-n1",
+            r.machine.members.epoch("id-n1"),
+            "bob",
+            "192.0.2.1:5000",
+            "password",
+            r.machine.users.get("bob").credential,
+            protocol="https",
+        )
+    )["session"]
     assert r.names("t/partners", "clerk") == [b"bob"]
     r.ok(c.ShareLinkCreate(session, "request", path("data"), "hash", r.now_ms + 60_000))
 

@@ -23,15 +23,21 @@ NAMES = [member.id for member in MEMBERS]
 def login(world: World, step: int, member: str = "id-n1", user: str = "ann") -> c.Login:
     row = world.machine.users.get(user)
     assert row is not None
-    return c.Login(member, world.machine.members.epoch(member), user, "192.0.2.1:5", "password+totp", row.credential,
-                   step=step)
+    return c.Login(
+        member, world.machine.members.epoch(member), user, "192.0.2.1:5", "password+totp", row.credential, step=step
+    )
 
 
 def attempt(world: World, member: str = "id-n1", credential: int | None = None) -> c.TotpTry:
     row = world.machine.users.get("ann")
     assert row is not None
-    return c.TotpTry(member, world.machine.members.epoch(member), "ann", "192.0.2.1:5",
-                     row.credential if credential is None else credential)
+    return c.TotpTry(
+        member,
+        world.machine.members.epoch(member),
+        "ann",
+        "192.0.2.1:5",
+        row.credential if credential is None else credential,
+    )
 
 
 @pytest.fixture
@@ -126,12 +132,15 @@ def test_the_vault_is_created_once_and_resealed_when_the_cluster_key_rotates(ann
     assert settings.sealed_vault == b"v3"
 
 
-EVENTS = st.lists(st.one_of(
-    st.tuples(st.just("login"), st.integers(-3, 3), st.sampled_from(NAMES)),
-    st.tuples(st.just("try"), st.just(0), st.sampled_from(NAMES)),
-    st.tuples(st.just("wait"), st.integers(-200, 90_000), st.just("")),
-    st.tuples(st.just("hours"), st.integers(1, 3), st.just("")),
-), max_size=60)
+EVENTS = st.lists(
+    st.one_of(
+        st.tuples(st.just("login"), st.integers(-3, 3), st.sampled_from(NAMES)),
+        st.tuples(st.just("try"), st.just(0), st.sampled_from(NAMES)),
+        st.tuples(st.just("wait"), st.integers(-200, 90_000), st.just("")),
+        st.tuples(st.just("hours"), st.integers(1, 3), st.just("")),
+    ),
+    max_size=60,
+)
 
 
 @settings(max_examples=scaled(30, 60), deadline=None)

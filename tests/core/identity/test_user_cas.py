@@ -28,8 +28,14 @@ LATER = 1 << 63
 
 def certificate(authority: asyncssh.SSHKey = AUTHORITY, key: asyncssh.SSHKey = KEY, **options: Any) -> bytes:
     """A certificate of ann's for the hour around NOW_S."""
-    given = {"key_id": "ann's laptop", "serial": 7, "principals": ["bob", "ann"], "valid_after": NOW_S - 1800,
-             "valid_before": NOW_S + 1800, **options}
+    given = {
+        "key_id": "ann's laptop",
+        "serial": 7,
+        "principals": ["bob", "ann"],
+        "valid_after": NOW_S - 1800,
+        "valid_before": NOW_S + 1800,
+        **options,
+    }
     return bytes(authority.generate_user_certificate(key, **given).public_data)
 
 
@@ -57,21 +63,27 @@ def test_a_certificate_admits_its_principal_and_is_recorded_in_the_audit_log(tru
     assert trusting.last()["target"] == f"publickey {print_} id ann's laptop serial 7 ca {authority}"
 
 
-@pytest.mark.parametrize(("options", "said"), [
-    ({"principals": ["bob"]}, "a certificate for other principals"),
-    ({"principals": []}, "a certificate without principals"),
-    ({"valid_after": NOW_S + 1}, "a certificate that is not valid yet"),
-    ({"valid_before": NOW_S}, "an expired certificate"),
-    ({"valid_before": NOW_S + 1}, ""), ({"valid_after": NOW_S, "valid_before": LATER}, ""),
-    ({"authority": OTHER}, "a certificate of an unknown authority"),
-    ({"source_address": ["198.51.100.0/24", "192.0.2.0/25"]}, ""),
-    ({"source_address": ["198.51.100.0/24", "192.0.2.128/25"]}, "a certificate for other addresses"),
-    ({"force_command": "internal-sftp"}, ""), ({"force_command": "cat"}, "a certificate with the option force-command"),
-    ({"key": asyncssh.generate_private_key("ssh-rsa", key_size=1024)}, "a certificate of a weak or damaged key"),
-    ({"permit_pty": False}, ""),
-])
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"principals": ["bob"]}, "a certificate for other principals"),
+        ({"principals": []}, "a certificate without principals"),
+        ({"valid_after": NOW_S + 1}, "a certificate that is not valid yet"),
+        ({"valid_before": NOW_S}, "an expired certificate"),
+        ({"valid_before": NOW_S + 1}, ""),
+        ({"valid_after": NOW_S, "valid_before": LATER}, ""),
+        ({"authority": OTHER}, "a certificate of an unknown authority"),
+        ({"source_address": ["198.51.100.0/24", "192.0.2.0/25"]}, ""),
+        ({"source_address": ["198.51.100.0/24", "192.0.2.128/25"]}, "a certificate for other addresses"),
+        ({"force_command": "internal-sftp"}, ""),
+        ({"force_command": "cat"}, "a certificate with the option force-command"),
+        ({"key": asyncssh.generate_private_key("ssh-rsa", key_size=1024)}, "a certificate of a weak or damaged key"),
+        ({"permit_pty": False}, ""),
+    ],
+)
 def test_a_certificate_is_accepted_or_refused_with_the_expected_reason(
-        trusting: World, options: dict[str, Any], said: str) -> None:
+    trusting: World, options: dict[str, Any], said: str
+) -> None:
     assert problem(trusting, certificate(**options)) == said
 
 
@@ -90,7 +102,8 @@ def test_host_certificates_and_invalid_critical_options_are_refused(trusting: Wo
     assert problem(trusting, bytes(host)) == "a certificate that is not of a user"
     plain = certificate(force_command="internal-sftp")
     assert problem(trusting, plain.replace(b"force-command", b"other-command")) == (
-        "a certificate with the option other-command")
+        "a certificate with the option other-command"
+    )
     parsed = parse_certificate(plain)
     assert problem_of(parsed, "ann", None) is None
     assert problem_of(replace(parsed, options=parsed.options * 2), "ann", None) == "a certificate with an option twice"
@@ -114,8 +127,9 @@ def test_removing_an_authority_applies_to_the_next_login_and_keeps_its_revocatio
     assert problem(trusting, certificate(serial=8)) == "a revoked certificate"
 
 
-@pytest.mark.parametrize("what", ["serial 7", "id ann's laptop", f"key {fingerprint_of(KEY.public_data)}"],
-                         ids=["serial", "id", "key"])
+@pytest.mark.parametrize(
+    "what", ["serial 7", "id ann's laptop", f"key {fingerprint_of(KEY.public_data)}"], ids=["serial", "id", "key"]
+)
 def test_a_revocation_blocks_only_matching_certificates_and_can_be_lifted(trusting: World, what: str) -> None:
     trusting.ok(c.UserCaRevoke("staff", what))
     assert problem(trusting, certificate()) == "a revoked certificate"
@@ -129,8 +143,10 @@ def test_a_revocation_blocks_only_matching_certificates_and_can_be_lifted(trusti
     assert trusting.refused(c.UserCaRevoke("staff", what, lift=True)) == Code.NOT_FOUND
 
 
-@pytest.mark.parametrize("what", ["", "serial 0", "serial x", "serial 1 ", "key SHA256:short", "id ", "id a\nb",
-                                  "other 1", "id " + "x" * 300])
+@pytest.mark.parametrize(
+    "what",
+    ["", "serial 0", "serial x", "serial 1 ", "key SHA256:short", "id ", "id a\nb", "other 1", "id " + "x" * 300],
+)
 def test_invalid_revocations_are_refused(trusting: World, what: str) -> None:
     assert trusting.refused(c.UserCaRevoke("staff", what)) == Code.INVALID
 
@@ -141,7 +157,8 @@ def test_authorities_must_be_valid_unique_and_limited_in_number(trusting: World)
     assert trusting.refused(c.UserCaAdd("a/b", key_line(1))) == Code.BAD_NAME
     assert trusting.refused(c.UserCaAdd("other", f"cert-authority {key_line(1)}")) == Code.INVALID
     assert [(row.name, row.fingerprint) for row in trusting.machine.user_cas.list()] == [
-        ("staff", fingerprint_of(AUTHORITY.public_data))]
+        ("staff", fingerprint_of(AUTHORITY.public_data))
+    ]
     for seed in range(1, MAX_AUTHORITIES):
         trusting.ok(c.UserCaAdd(f"a{seed}", key_line(seed)))
     assert trusting.refused(c.UserCaAdd("one more", key_line(200))) == Code.LIMIT

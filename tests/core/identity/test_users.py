@@ -47,8 +47,31 @@ def test_valid_names_are_accepted(world: World, name: str) -> None:
     assert world.machine.users.get(name) is not None
 
 
-@pytest.mark.parametrize("name", ["", "a" * 65, "ä" * 33, "a/b", "a\\b", "a:b", ".", "..", ".ssh", "-rf", " a", "a ",
-                                  "a\nb", "a\0b", "a\x7fb", "a\x85b", "a\u202eb", "a\u200bb", "\ufeffa", "a\ud800"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "",
+        "a" * 65,
+        "ä" * 33,
+        "a/b",
+        "a\\b",
+        "a:b",
+        ".",
+        "..",
+        ".ssh",
+        "-rf",
+        " a",
+        "a ",
+        "a\nb",
+        "a\0b",
+        "a\x7fb",
+        "a\x85b",
+        "a\u202eb",
+        "a\u200bb",
+        "\ufeffa",
+        "a\ud800",
+    ],
+)
 def test_bad_names_are_refused_with_the_rule(world: World, name: str) -> None:
     assert world.refused(c.UserAdd(name)) == Code.BAD_NAME
     outcome = world.apply(c.UserAdd(name))
@@ -60,8 +83,9 @@ def test_a_duplicate_user_name_is_refused(world: World) -> None:
     assert world.refused(c.UserAdd("ann")) == Code.EXISTS
 
 
-@pytest.mark.parametrize("options", [{"quota_bytes": -1}, {"max_sessions": -1}, {"quota_bytes": 1 << 63},
-                                     {"password_hash": "x" * 2000}])
+@pytest.mark.parametrize(
+    "options", [{"quota_bytes": -1}, {"max_sessions": -1}, {"quota_bytes": 1 << 63}, {"password_hash": "x" * 2000}]
+)
 def test_invalid_limits_are_refused(world: World, options: dict) -> None:
     assert world.refused(c.UserAdd("ann", **options)) == Code.INVALID
 
@@ -86,8 +110,13 @@ def test_the_credential_number_counts_changes_of_password_keys_and_enabled(world
         assert row is not None
         return row.credential
 
-    steps = [c.UserSet("ann", password_hash="x"), c.UserSet("ann", password_hash=""), c.UserSet("ann", enabled=False),
-             c.UserSet("ann", enabled=True), c.UserKeyAdd("ann", key_line(1))]
+    steps = [
+        c.UserSet("ann", password_hash="x"),
+        c.UserSet("ann", password_hash=""),
+        c.UserSet("ann", enabled=False),
+        c.UserSet("ann", enabled=True),
+        c.UserKeyAdd("ann", key_line(1)),
+    ]
     for step in steps:
         before = credential()
         world.ok(step)
@@ -131,26 +160,47 @@ def test_keys_are_added_listed_and_removed(world: World) -> None:
 RSA = [b"ssh-rsa", b"\1\0\1"]
 
 
-@pytest.mark.parametrize("line", [
-    blob_line("ssh-rsa", *RSA, b"\0" + b"\xff" * 256),
-    blob_line("ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp256", b"nistp256", b"\4" * 65),
-    blob_line("sk-ssh-ed25519@openssh.com", b"sk-ssh-ed25519@openssh.com", b"k" * 32, b"ssh:"),
-    blob_line("sk-ecdsa-sha2-nistp256@openssh.com", b"sk-ecdsa-sha2-nistp256@openssh.com", b"nistp256", b"\4" * 65,
-              b"ssh:"),
-])
+@pytest.mark.parametrize(
+    "line",
+    [
+        blob_line("ssh-rsa", *RSA, b"\0" + b"\xff" * 256),
+        blob_line("ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp256", b"nistp256", b"\4" * 65),
+        blob_line("sk-ssh-ed25519@openssh.com", b"sk-ssh-ed25519@openssh.com", b"k" * 32, b"ssh:"),
+        blob_line(
+            "sk-ecdsa-sha2-nistp256@openssh.com",
+            b"sk-ecdsa-sha2-nistp256@openssh.com",
+            b"nistp256",
+            b"\4" * 65,
+            b"ssh:",
+        ),
+    ],
+)
 def test_keys_of_all_common_types_are_accepted(line: str) -> None:
     assert parse_key(line)[0] == line
 
 
-@pytest.mark.parametrize("line", [
-    "", "ssh-ed25519", "ssh-ed25519 !!!!", "ssh-ed25519 AAAA", "ssh-dss AAAA", f"pty {KNOWN_LINE}",
-    KNOWN_LINE.replace("ssh-ed25519 ", "ssh-rsa "), KNOWN_LINE[:-4], KNOWN_LINE + "\n" + KNOWN_LINE,
-    KNOWN_LINE + " " + "x" * 20_000, "ssh-ed25519 ÄÄÄÄ",
-    blob_line("ssh-ed25519", b"ssh-rsa", b"k" * 32), blob_line("ssh-ed25519", b"ssh-ed25519", b"short"),
-    blob_line("ssh-ed25519", b"ssh-ed25519", b"k" * 32, b"more"),
-    blob_line("ssh-rsa", *RSA, b"\0" + b"\xff" * 128), blob_line("ssh-rsa", *RSA, b""),
-    blob_line("ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp256", b"nistp384", b"\4" * 97),
-])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "",
+        "ssh-ed25519",
+        "ssh-ed25519 !!!!",
+        "ssh-ed25519 AAAA",
+        "ssh-dss AAAA",
+        f"pty {KNOWN_LINE}",
+        KNOWN_LINE.replace("ssh-ed25519 ", "ssh-rsa "),
+        KNOWN_LINE[:-4],
+        KNOWN_LINE + "\n" + KNOWN_LINE,
+        KNOWN_LINE + " " + "x" * 20_000,
+        "ssh-ed25519 ÄÄÄÄ",
+        blob_line("ssh-ed25519", b"ssh-rsa", b"k" * 32),
+        blob_line("ssh-ed25519", b"ssh-ed25519", b"short"),
+        blob_line("ssh-ed25519", b"ssh-ed25519", b"k" * 32, b"more"),
+        blob_line("ssh-rsa", *RSA, b"\0" + b"\xff" * 128),
+        blob_line("ssh-rsa", *RSA, b""),
+        blob_line("ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp256", b"nistp384", b"\4" * 97),
+    ],
+)
 def test_damaged_weak_or_foreign_key_lines_are_refused(world: World, line: str) -> None:
     with pytest.raises(Refuse):
         parse_key(line)
@@ -180,8 +230,10 @@ def test_removing_a_user_deletes_its_files_uploads_and_sessions(world: World) ->
     assert world.refused(c.Mkdir(session, path("x"))) == Code.NO_SESSION
     assert world.names(user="bob") == [b"b.txt"]
     db = world.machine._db
-    left = {table: db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]
-            for table in ("inodes", "dentries", "uploads", "partials", "users", "sessions")}
+    left = {
+        table: db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]
+        for table in ("inodes", "dentries", "uploads", "partials", "users", "sessions")
+    }
     assert left == {"inodes": 2, "dentries": 1, "uploads": 0, "partials": 0, "users": 1, "sessions": 1}
     assert world.refused(c.UserRemove("ann")) == Code.NO_USER
     assert "session_killed" in world.kinds(user="ann")

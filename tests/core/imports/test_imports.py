@@ -20,14 +20,27 @@ def tree_of(w, where):
 
 
 def entry(w, name, kind=DIRECTORY, where="/:f", **fields):
-    return replace(c.ImportEntry(tree_of(w, where), path(name), kind, 0o750, OLD + 1, OLD, "stamp", actor="root"),
-                   **fields)
+    return replace(
+        c.ImportEntry(tree_of(w, where), path(name), kind, 0o750, OLD + 1, OLD, "stamp", actor="root"), **fields
+    )
 
 
 def file(w, name, size=10, **fields):
     """Each size is another content."""
-    return entry(w, name, FILE, **{"size": size, "digest": f"digest {size}", "stamp": f"stamp {size}",
-                                   "has_content": True, "manifest": content(size), "placement": w.placement, **fields})
+    return entry(
+        w,
+        name,
+        FILE,
+        **{
+            "size": size,
+            "digest": f"digest {size}",
+            "stamp": f"stamp {size}",
+            "has_content": True,
+            "manifest": content(size),
+            "placement": w.placement,
+            **fields,
+        },
+    )
 
 
 def run(w, command):
@@ -45,8 +58,13 @@ def run(w, command):
 
 def test_entries_keep_their_times_and_modes_in_any_order_and_are_audited_once(r):
     r.rule(on=("upload", "mkdir"))
-    commands = [entry(r, "a"), file(r, "a/b/c/x.part"), entry(r, "a/b/c"), entry(r, "a/b"),
-                entry(r, "a/b/l", LINK, target=b"../../a/b/c/x.part")]
+    commands = [
+        entry(r, "a"),
+        file(r, "a/b/c/x.part"),
+        entry(r, "a/b/c"),
+        entry(r, "a/b"),
+        entry(r, "a/b/l", LINK, target=b"../../a/b/c/x.part"),
+    ]
     assert [run(r, command) for command in commands] == ["new"] * 5
     for name in ("a", "a/b", "a/b/c", "a/b/c/x.part", "a/b/l"):
         found = r.stat(f"f/{name}")
@@ -56,7 +74,11 @@ def test_entries_keep_their_times_and_modes_in_any_order_and_are_audited_once(r)
     records = r.machine.audit.query(kind="import")
     assert len(records) == 5 and r.events() == []
     assert [records[1][key] for key in ("user", "path", "size", "outcome")] == [
-        "root", "/:f/a/b/c/x.part", 10, "file created"]
+        "root",
+        "/:f/a/b/c/x.part",
+        10,
+        "file created",
+    ]
 
 
 def test_a_repeat_replaces_its_own_file_and_retention_keeps_the_old_one(r):
@@ -128,18 +150,37 @@ def test_quotas_and_the_limit_of_directories_apply(r):
     assert run(r, entry(r, "a/b")) == Code.QUOTA and run(r, entry(r, "a")) == "new"
 
 
-@pytest.mark.parametrize("setup", [
-    lambda r: None, lambda r: r.do("set folder f", quota_bytes=25), lambda r: r.do("set folder f", max_files=2),
-    lambda r: r.policy(versions=1), lambda r: r.rule(on=("inspect",)), lambda r: r.begin(r.ann, "f/x", truncate=True)])
+@pytest.mark.parametrize(
+    "setup",
+    [
+        lambda r: None,
+        lambda r: r.do("set folder f", quota_bytes=25),
+        lambda r: r.do("set folder f", max_files=2),
+        lambda r: r.policy(versions=1),
+        lambda r: r.rule(on=("inspect",)),
+        lambda r: r.begin(r.ann, "f/x", truncate=True),
+    ],
+)
 def test_importing_small_files_in_bulk_matches_importing_them_one_by_one(r, setup):
     setup(r)
     other = r.copied(":memory:")
     other.machine._series.clear()
-    commands = [file(r, name, size, where=where, placement=None, stored=bytes(size)) for where, name, size in (
-        ("/:f", "w", 10), ("/:f", "x", 10), ("/:f", "d/y", 10), ("/:f", "d/y", 5), ("/:f", "z", 1), ("/:f", "z/a", 1),
-        ("/ann", "x", 0), ("/:g", "x", 1), ("/:g", "new/x", 1))]
+    commands = [
+        file(r, name, size, where=where, placement=None, stored=bytes(size))
+        for where, name, size in (
+            ("/:f", "w", 10),
+            ("/:f", "x", 10),
+            ("/:f", "d/y", 10),
+            ("/:f", "d/y", 5),
+            ("/:f", "z", 1),
+            ("/:f", "z/a", 1),
+            ("/ann", "x", 0),
+            ("/:g", "x", 1),
+            ("/:g", "new/x", 1),
+        )
+    ]
     outcomes = [other.apply(command) for command in commands]
-    batch = other.entries[-len(commands):]
+    batch = other.entries[-len(commands) :]
     r.entries += batch
     assert r.machine.apply_batch(batch) == outcomes and r.machine.digest() == other.machine.digest()
 

@@ -17,14 +17,24 @@ def tree(w):
 
 
 def entry(w, name, kind=FILE, stamp="v1 a 750", size=10):
-    fields = {FILE: {"size": size, "digest": f"digest {size}", "has_content": True, "manifest": content(size),
-                     "placement": w.placement}, LINK: {"target": b"x"}, DIRECTORY: {}}[kind]
+    fields = {
+        FILE: {
+            "size": size,
+            "digest": f"digest {size}",
+            "has_content": True,
+            "manifest": content(size),
+            "placement": w.placement,
+        },
+        LINK: {"target": b"x"},
+        DIRECTORY: {},
+    }[kind]
     return c.ImportEntry(tree(w), path(name), kind, 0o750, 1000, 1000, stamp, **fields)
 
 
 def removal(w, *names):
-    return c.ImportRemove(tree(w), tuple((path(name), w.machine.imports.records.get(tree(w), path(name)).stamp)
-                                         for name in names), "root")
+    return c.ImportRemove(
+        tree(w), tuple((path(name), w.machine.imports.records.get(tree(w), path(name)).stamp) for name in names), "root"
+    )
 
 
 def results(w, command):
@@ -49,23 +59,30 @@ def test_a_removal_is_audited_restorable_and_repeatable_and_triggers_no_rules(r,
     assert results(r, command) == ["removed"] * 4 and results(r, command) == ["absent"] * 4
     assert r.names("f") == [b"d"] and r.events() == [] and r.machine.imports.quota(tree(r))[2:4] == (0, 0)
     assert [one["outcome"] for one in r.machine.audit.query(kind="import")[5:]] == [
-        "file removed", "link removed", "directory removed"]
+        "file removed",
+        "link removed",
+        "directory removed",
+    ]
     r.ok(c.FileRestore("/:f/a/x"))
     assert r.stat("f/a/x")["size"] == 10 and r.ok(entry(r, "a/y", stamp=stamp))["result"] == "new"
 
 
-@pytest.mark.parametrize(("change", "expected"), [
-    (lambda r: r.put(r.ann, "f/a/x"), "kept"),
-    (lambda r: r.ok(c.Rename(r.ann, path("f/a/x"), path("f/a/y"))), "kept"),
-    (lambda r: r.ok(c.Rename(r.ann, path("f/a"), path("f/b"))), "kept"),
-    (lambda r: r.ok(c.Link(r.ann, path("f/a/x"), path("f/y"))), "kept"),
-    (lambda r: r.ok(c.SetStat(r.ann, path("f/a/x"), c.Attrs(mode=0o600))), "kept"),
-    (lambda r: r.ok(c.SetStat(r.ann, path("f/a/x"), c.Attrs(atime=5, mtime=5))), "kept"),
-    (lambda r: r.ok(entry(r, "a/x", stamp="v2 b 750", size=20)), "kept"),
-    (lambda r: r.begin(r.ann, "f/a/x", truncate=True), "left_out"),
-    (lambda r: resumable(r, "f/a/x"), "left_out"),
-    (lambda r: r.policy(write_once_s=3600), "left_out"),
-    (lambda r: r.ok(c.HoldAdd("h", "/:f/a")), "left_out")])
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda r: r.put(r.ann, "f/a/x"), "kept"),
+        (lambda r: r.ok(c.Rename(r.ann, path("f/a/x"), path("f/a/y"))), "kept"),
+        (lambda r: r.ok(c.Rename(r.ann, path("f/a"), path("f/b"))), "kept"),
+        (lambda r: r.ok(c.Link(r.ann, path("f/a/x"), path("f/y"))), "kept"),
+        (lambda r: r.ok(c.SetStat(r.ann, path("f/a/x"), c.Attrs(mode=0o600))), "kept"),
+        (lambda r: r.ok(c.SetStat(r.ann, path("f/a/x"), c.Attrs(atime=5, mtime=5))), "kept"),
+        (lambda r: r.ok(entry(r, "a/x", stamp="v2 b 750", size=20)), "kept"),
+        (lambda r: r.begin(r.ann, "f/a/x", truncate=True), "left_out"),
+        (lambda r: resumable(r, "f/a/x"), "left_out"),
+        (lambda r: r.policy(write_once_s=3600), "left_out"),
+        (lambda r: r.ok(c.HoldAdd("h", "/:f/a")), "left_out"),
+    ],
+)
 def test_a_file_stays_if_the_cluster_changes_after_the_preview(r, change, expected):
     r.ok(entry(r, "a", DIRECTORY))
     r.ok(entry(r, "a/x"))
@@ -75,10 +92,16 @@ def test_a_file_stays_if_the_cluster_changes_after_the_preview(r, change, expect
     assert file == expected and directory != "removed" and r.machine.imports.quota(tree(r)).files == 1
 
 
-@pytest.mark.parametrize("use", [
-    lambda r: r.put(r.ann, "f/a/new"), lambda r: r.begin(r.ann, "f/a/new", truncate=True),
-    lambda r: interrupt(r, "f/a/new"), lambda r: resumable(r, "f/a/new"),
-    lambda r: r.do("grant user bob", folder="f", at="/own", path="/", rights="all", subdirectory="/a")])
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda r: r.put(r.ann, "f/a/new"),
+        lambda r: r.begin(r.ann, "f/a/new", truncate=True),
+        lambda r: interrupt(r, "f/a/new"),
+        lambda r: resumable(r, "f/a/new"),
+        lambda r: r.do("grant user bob", folder="f", at="/own", path="/", rights="all", subdirectory="/a"),
+    ],
+)
 def test_a_directory_stays_if_it_is_in_use_or_existed_before_the_import(r, use):
     for name in "ad":
         r.ok(entry(r, name, DIRECTORY))

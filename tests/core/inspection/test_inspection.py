@@ -1,6 +1,5 @@
 """No client's command brings uninspected content to an inspected name, and a held file is kept as a published one."""
 
-
 import pytest
 
 from raftmft.core import commands as c
@@ -45,13 +44,21 @@ def test_renames_and_links_do_not_bypass_inspection(w):
         w.put(w.ann, name)
     good = rule(w, folders=["f"], names="*.csv", min_bytes=1)
     w.ok(c.Symlink(w.ann, path("f/link"), b"a.tmp"))
-    for command in (rename(w, "d", "f/d"), rename(w, "f/link", "f/a.csv"), c.Symlink(w.ann, path("f/a.csv"), b"a.tmp"),
-                    c.Link(w.ann, path("f/a.tmp"), path("f/a.csv"))):
+    for command in (
+        rename(w, "d", "f/d"),
+        rename(w, "f/link", "f/a.csv"),
+        c.Symlink(w.ann, path("f/a.csv"), b"a.tmp"),
+        c.Link(w.ann, path("f/a.tmp"), path("f/a.csv")),
+    ):
         assert w.refused(command) == Code.CONFLICT
     w.ok(c.Link(w.ann, path("f/old.csv"), path("f/other")))
     ends = w.ann, path("f/a.tmp"), path("f/a.csv"), False
-    for command in (rename(w, "d/b.csv", "f/b.csv"), c.Rename(*ends), ScreenedRename(*ends, first, good),
-                    close(w, "f/other")):
+    for command in (
+        rename(w, "d/b.csv", "f/b.csv"),
+        c.Rename(*ends),
+        ScreenedRename(*ends, first, good),
+        close(w, "f/other"),
+    ):
         assert w.refused(command) == Code.UNINSPECTED
     version = w.stat("f/a.tmp")["version"]
     assert "refused" in w.ok(ScreenedRename(*ends, version, BAD))
@@ -87,8 +94,15 @@ def test_a_pending_file_reserves_its_name_and_directory_until_its_uploader_remov
         w.ok(c.Mkdir(w.ann, path(name)))
     late = close(w, "d/a", good)
     hold(w, "d/a")
-    for command in (late, c.BeginUpload(w.ann, path("d/a")), c.Mkdir(w.ann, path("d/a")), rename(w, "b", "d/a"),
-                    c.Rmdir(w.ann, path("d")), rename(w, "e", "d"), rename(w, "d", "f/d")):
+    for command in (
+        late,
+        c.BeginUpload(w.ann, path("d/a")),
+        c.Mkdir(w.ann, path("d/a")),
+        rename(w, "b", "d/a"),
+        c.Rmdir(w.ann, path("d")),
+        rename(w, "e", "d"),
+        rename(w, "d", "f/d"),
+    ):
         assert w.refused(command) == Code.CONFLICT
     w.ok(c.Remove(w.ann, path("d/a")))
     assert w.stored("user ann") == (1, 10)

@@ -94,8 +94,11 @@ def test_the_maximum_age_counts_from_the_creation(w):
 
 def test_only_an_owner_who_may_have_links_changes_one(w):
     link = w.send("out", EVE)
-    commands = [c.ShareLinkExtend(w.ann, link, w.now_ms + 2 * DAY_MS), c.ShareLinkLimit(w.ann, link, 1),
-                mailing(w, link, JOE)]
+    commands = [
+        c.ShareLinkExtend(w.ann, link, w.now_ms + 2 * DAY_MS),
+        c.ShareLinkLimit(w.ann, link, 1),
+        mailing(w, link, JOE),
+    ]
     for session in (0, w.bob, w.visit(link, email=EVE)):
         assert not any(w.apply(replace(command, session=session)).ok for command in commands)
     w.do("set group all", links="request")
@@ -120,12 +123,18 @@ def test_a_corrected_address_is_locked_out_and_stays_on_record(w):
     eve = w.visit(link, email=EVE)
     assert w.fetch(eve) and w.ok(mailing(w, link, JOE, replaces=EVE))["sessions"] == [eve]
     assert [(one.email, one.is_withdrawn, one.downloads) for one in records(w).recipients(link)] == [
-        (EVE, True, 1), (JOE, False, 0)]
+        (EVE, True, 1),
+        (JOE, False, 0),
+    ]
     assert [(one.to, one.values["needs_code"]) for one in waiting(w)] == [(JOE, True)]
     assert [w.apply(c.ShareLinkCodeSend(link, "id-n1", HERE, to, "h", b"s")).ok for to in (EVE, JOE, KIM)] == [
-        False, True, True]
+        False,
+        True,
+        True,
+    ]
     assert {f"link {link} {what} by its owner" for what in (f"withdrawn from {EVE}", f"sent to {JOE}")} <= {
-        *w.outcomes()}
+        *w.outcomes()
+    }
 
 
 def test_mail_limits_apply_and_a_refused_correction_changes_nothing(w):

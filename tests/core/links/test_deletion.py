@@ -58,8 +58,10 @@ class Deleting(Linking):
 
     def usage(self):
         tables = ("inodes WHERE kind = 1", "kept", "uploads", "partials", "resumable", "held", "sendings")
-        return (self.rows("SELECT files, file_bytes, partial_bytes FROM users"),
-                [self.rows(f"SELECT count(*) FROM {table}") for table in tables])
+        return (
+            self.rows("SELECT files, file_bytes, partial_bytes FROM users"),
+            [self.rows(f"SELECT count(*) FROM {table}") for table in tables],
+        )
 
     def audited(self):
         return [record["outcome"] for record in self.machine.audit.query(kind="retention")]
@@ -257,10 +259,17 @@ def test_a_later_user_of_the_same_name_inherits_nothing(w):
     assert not w.expiry.has_work(w.now_ms + DAY_MS)
 
 
-@pytest.mark.parametrize(("has_shared_root", "conditions", "scanned"), [
-    (True, {"folders": ["g"]}, [True, True]), (True, {"path": "/:g/Sent"}, [True, False]),
-    (False, {"path": "Received"}, [False, True]), (False, {"exclude": [".*"]}, [True, True]),
-    (False, {"folders": ["g"]}, [False, False]), (True, {"users": ["bob"]}, [False, False])])
+@pytest.mark.parametrize(
+    ("has_shared_root", "conditions", "scanned"),
+    [
+        (True, {"folders": ["g"]}, [True, True]),
+        (True, {"path": "/:g/Sent"}, [True, False]),
+        (False, {"path": "Received"}, [False, True]),
+        (False, {"exclude": [".*"]}, [True, True]),
+        (False, {"folders": ["g"]}, [False, False]),
+        (True, {"users": ["bob"]}, [False, False]),
+    ],
+)
 def test_inspection_of_the_root_or_the_former_directories_applies(w, has_shared_root, conditions, scanned):
     if has_shared_root:
         w.share_root()

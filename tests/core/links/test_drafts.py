@@ -66,20 +66,37 @@ def test_a_draft_is_not_reachable_through_another_share_link_or_a_symbolic_link(
         assert {w.sees(visitor, name) for name in (STORAGE, draft, f"{draft}/a")} == {Code.NOT_FOUND}
     for session in (w.ann, of_root):
         assert not w.reads(session, "out/file") and not w.reads(session, f"out/top/{draft}/a")
-    for command in (w.creation(STORAGE), w.creation(draft), w.creation(other), w.creation(draft, "request"),
-                    w.sending(draft, kind="request"), w.sending(f"{draft}/a"), w.sending(draft, names=["a"]),
-                    w.sending("", names=[STORAGE])):
+    for command in (
+        w.creation(STORAGE),
+        w.creation(draft),
+        w.creation(other),
+        w.creation(draft, "request"),
+        w.sending(draft, kind="request"),
+        w.sending(f"{draft}/a"),
+        w.sending(draft, names=["a"]),
+        w.sending("", names=[STORAGE]),
+    ):
         assert w.refused(command) != Code.INTERNAL
 
 
 def test_only_uploads_enter_a_draft_and_its_directory_stays(w):
     draft, empty = new_draft(w, "a"), new_draft(w)
-    for command in (w.move("secret", f"{draft}/b"), w.move("out", f"{draft}/b"), w.move("out", empty, replace=True),
-                    w.move(f"{draft}/a", f"{empty}/a"), w.move(draft, "taken"), w.move(STORAGE, "taken"),
-                    c.Link(w.ann, path("secret"), path(f"{draft}/b")), c.Link(w.ann, path(f"{draft}/a"), path("b")),
-                    c.Symlink(w.ann, path(f"{draft}/b"), b"/secret"), c.Rmdir(w.ann, path(empty)),
-                    c.Rmdir(w.ann, path(STORAGE)), c.Mkdir(w.ann, path(f"{STORAGE}/7")),
-                    opening(w.ann, f"{STORAGE}/x"), c.Mkdir(w.ann, path(draft.replace("/", "/0")))):
+    for command in (
+        w.move("secret", f"{draft}/b"),
+        w.move("out", f"{draft}/b"),
+        w.move("out", empty, replace=True),
+        w.move(f"{draft}/a", f"{empty}/a"),
+        w.move(draft, "taken"),
+        w.move(STORAGE, "taken"),
+        c.Link(w.ann, path("secret"), path(f"{draft}/b")),
+        c.Link(w.ann, path(f"{draft}/a"), path("b")),
+        c.Symlink(w.ann, path(f"{draft}/b"), b"/secret"),
+        c.Rmdir(w.ann, path(empty)),
+        c.Rmdir(w.ann, path(STORAGE)),
+        c.Mkdir(w.ann, path(f"{STORAGE}/7")),
+        opening(w.ann, f"{STORAGE}/x"),
+        c.Mkdir(w.ann, path(draft.replace("/", "/0"))),
+    ):
         assert w.code(command) == Code.PERMISSION, command
     w.ok(w.move(f"{draft}/a", f"{draft}/b"))
 
@@ -89,10 +106,18 @@ def test_sent_content_cannot_be_changed_or_sent_again(w):
     file, small = f"{draft}/a.tmp", opening(w.ann, f"{draft}/late")
     target = w.machine.inline_uploads.prepare(w.ann, small.path, truncate=True, mode=None).target
     w.send(draft, "eve@example.org")
-    for command in (opening(w.ann, file), small, w.resumable(w.ann, f"{draft}/b"), c.Remove(w.ann, path(file)),
-                    c.PutFile(w.ann, target, content(3), bytes(3), "digest", c.Attrs()),
-                    w.move(file, f"{draft}/a"), w.move(file, "a"), c.SetStat(w.ann, path(file), c.Attrs(mtime=1)),
-                    c.Mkdir(w.ann, path(f"{draft}/e")), c.Rmdir(w.ann, path(f"{draft}/d"))):
+    for command in (
+        opening(w.ann, file),
+        small,
+        w.resumable(w.ann, f"{draft}/b"),
+        c.Remove(w.ann, path(file)),
+        c.PutFile(w.ann, target, content(3), bytes(3), "digest", c.Attrs()),
+        w.move(file, f"{draft}/a"),
+        w.move(file, "a"),
+        c.SetStat(w.ann, path(file), c.Attrs(mtime=1)),
+        c.Mkdir(w.ann, path(f"{draft}/e")),
+        c.Rmdir(w.ann, path(f"{draft}/d")),
+    ):
         assert w.code(command) == Code.PERMISSION, command
     assert w.names(draft) == [b"a.tmp", b"d"] and w.reads(w.ann, file)
     assert w.refused(w.sending(draft, "eve@example.org")) == Code.EXISTS
@@ -103,8 +128,12 @@ def test_only_visitors_add_to_a_request_and_its_owner_takes_the_files(w):
     visitor = w.visit(w.send(directory, kind="request"))
     for name in "ab":
         w.put(visitor, f"{directory}/{name}")
-    for command in (opening(w.ann, f"{directory}/c"), w.resumable(w.ann, f"{directory}/c"),
-                    w.move("secret", f"{directory}/c"), opening(visitor, f"{new_draft(w)}/c")):
+    for command in (
+        opening(w.ann, f"{directory}/c"),
+        w.resumable(w.ann, f"{directory}/c"),
+        w.move("secret", f"{directory}/c"),
+        opening(visitor, f"{new_draft(w)}/c"),
+    ):
         assert w.code(command) == Code.PERMISSION, command
     assert w.reads(w.ann, f"{directory}/a") and not w.reads(visitor, f"{directory}/a")
     w.ok(w.move(f"{directory}/a", "f/a"))
@@ -122,8 +151,12 @@ def test_an_existing_entry_named_like_the_link_storage_stays_usable_and_blocks_d
 
 
 def test_a_partner_cannot_take_the_name_of_the_link_storage_in_a_shared_folder(w):
-    for command in (c.Mkdir(w.bob, path(f"f/{STORAGE}")), opening(w.bob, f"f/{STORAGE}"),
-                    w.move("f/d", f"f/{STORAGE}", w.bob), c.Symlink(w.bob, path(f"f/{STORAGE}"), b"d")):
+    for command in (
+        c.Mkdir(w.bob, path(f"f/{STORAGE}")),
+        opening(w.bob, f"f/{STORAGE}"),
+        w.move("f/d", f"f/{STORAGE}", w.bob),
+        c.Symlink(w.bob, path(f"f/{STORAGE}"), b"d"),
+    ):
         assert w.code(command) == Code.PERMISSION, command
 
 

@@ -43,8 +43,9 @@ def ending(w, session, name, received=BIG):
 @pytest.mark.parametrize("reason", ["expired", "revoked", "owner_removed"])
 def test_the_record_has_late_downloads_but_no_incomplete_ones_and_no_hashes(w, reason):
     link = w.send("out", EVE, JOE, password_hash="hash of the password", message="Hello", notifies=True)
-    reports = [ending(w, w.visit(link, visitor=who, email=who), "out/sub/b", size)
-               for who, size in ((EVE, BIG), (JOE, 5))]
+    reports = [
+        ending(w, w.visit(link, visitor=who, email=who), "out/sub/b", size) for who, size in ((EVE, BIG), (JOE, 5))
+    ]
     w.now_ms += DAY_MS * (reason == "expired")
     w.ok({"expired": c.NoOp(), "revoked": c.ShareLinkRevoke(link, w.ann), "owner_removed": c.UserRemove("ann")}[reason])
     for report in reports:

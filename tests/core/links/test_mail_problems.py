@@ -31,8 +31,15 @@ def fail(w, cause, delay_ms=0):
     w.ok(c.EventAttempt(event.id, event.turn, "a reply", delay_ms))
 
 
-@pytest.mark.parametrize(("cause", "says"), [(ADDRESS, "refused this address"), (NEEDS_UTF8, "international"),
-                                             (UNEXPLAINED, "or the server's settings"), ("", "An administrator")])
+@pytest.mark.parametrize(
+    ("cause", "says"),
+    [
+        (ADDRESS, "refused this address"),
+        (NEEDS_UTF8, "international"),
+        (UNEXPLAINED, "or the server's settings"),
+        ("", "An administrator"),
+    ],
+)
 def test_only_a_reply_about_the_mailbox_blames_the_address(w, cause, says):
     link, problem = w.send("out/a", JORG), w.machine.share_links.mail_problems.of
     assert not problem(link, JORG)

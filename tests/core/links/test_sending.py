@@ -39,8 +39,9 @@ def w(template):
 
 def waiting(w, to=None):
     """The events of the waiting messages, oldest first."""
-    return [event for event in w.machine.events.page(state="waiting", rule=MAIL)[::-1]
-            if to in (None, message_of(event).to)]
+    return [
+        event for event in w.machine.events.page(state="waiting", rule=MAIL)[::-1] if to in (None, message_of(event).to)
+    ]
 
 
 def letter(event):
@@ -80,7 +81,11 @@ def test_a_selection_shows_only_its_entries_as_they_were_selected(w):
     visitor = w.visit(link)
     assert (w.lists(visitor, "out"), w.lists(visitor, "out", limit=1)) == ([b"a", b"sub"], [b"a"])
     assert [w.reads(visitor, name) for name in ("out/a", "out/sub/b", "out/c", "out/sub/way")] == [
-        True, True, False, False]
+        True,
+        True,
+        False,
+        False,
+    ]
     assert w.sees(visitor, "out/c") == Code.NOT_FOUND
 
     w.put(w.ann, "out/a", 5)
@@ -119,8 +124,10 @@ def test_a_large_selection_resolves_its_folder_once_and_is_shown_in_parts(w, mon
     monkeypatch.setattr(namespace, "find", lambda *given, **more: found.append(given) or find(*given, **more))
     visitor = w.visit(w.send("out", EVE, names=names))
     assert len(w.lists(visitor, "out")) == len(names) > len(found)
-    assert [row[0] for row in namespace.visitors.rows(w.machine.share_links.visitors.principal_of(visitor),
-                                                      path("out"), b"7", 100)] == [b"8", b"9"]
+    assert [
+        row[0]
+        for row in namespace.visitors.rows(w.machine.share_links.visitors.principal_of(visitor), path("out"), b"7", 100)
+    ] == [b"8", b"9"]
     assert letter(*waiting(w)).items[10:] == ["and 10 more"]
 
 
@@ -134,8 +141,9 @@ def test_entries_that_cannot_be_shared_are_refused_before_any_mail_is_queued(w):
     w.ok(c.Symlink(w.ann, path("out/way"), b"../secret"))
     inspections.rule(w, hold=True)
     inspections.hold(w, "out/held")
-    codes = [w.refused(w.sending("out", EVE, names=["a", name]))
-             for name in ("gone", "draft.part", "way", "held", "..")]
+    codes = [
+        w.refused(w.sending("out", EVE, names=["a", name])) for name in ("gone", "draft.part", "way", "held", "..")
+    ]
     assert codes == [Code.NOT_FOUND, Code.INVALID, Code.INVALID, Code.BUSY, Code.BAD_NAME]
     assert [w.refused(w.sending("", names=["f"])), w.refused(w.sending("out/a", names=["a"]))] == [Code.INVALID] * 2
 
@@ -272,10 +280,19 @@ def test_mail_is_limited_for_each_user_and_each_mailbox(w):
     w.send("out", ANN)
 
 
-@pytest.mark.parametrize("terms", [
-    {"to": ["eve@example.org\r\nBcc: x@example.org"]}, {"to": [f"{number}@example.org" for number in range(21)]},
-    {"to": [EVE], "emails": (JOE,)}, {"message": "x" * 2001}, {"max_bytes": 1}, {"to": [EVE, EVE]},
-    {"names": ["a"] * 501}, {"names": ["a"], "kind": "request"}])
+@pytest.mark.parametrize(
+    "terms",
+    [
+        {"to": ["eve@example.org\r\nBcc: x@example.org"]},
+        {"to": [f"{number}@example.org" for number in range(21)]},
+        {"to": [EVE], "emails": (JOE,)},
+        {"message": "x" * 2001},
+        {"max_bytes": 1},
+        {"to": [EVE, EVE]},
+        {"names": ["a"] * 501},
+        {"names": ["a"], "kind": "request"},
+    ],
+)
 def test_invalid_details_are_refused(w, terms):
     terms = dict(terms)
     assert w.refused(w.sending("out", *terms.pop("to", ()), **terms)) == Code.INVALID
@@ -329,8 +346,10 @@ def test_a_file_has_arrived_only_when_inspection_has_accepted_it(w):
     assert used(w, link) == [(EVE, "good")] and not w.state()[0]["link_pending"]
     assert w.machine.share_links.records.get(link).details.bytes_left == 15
     notice = letter(*waiting(w, ANN))
-    assert (notice.subject, notice.items) == ("Not every file was accepted", [
-        f"Eve ({EVE}) sent you good", f"bad from Eve ({EVE}) was not accepted after its inspection"])
+    assert (notice.subject, notice.items) == (
+        "Not every file was accepted",
+        [f"Eve ({EVE}) sent you good", f"bad from Eve ({EVE}) was not accepted after its inspection"],
+    )
 
 
 def test_unfinished_uploads_cannot_fill_the_quota_beyond_the_size_limit(w):
@@ -427,8 +446,10 @@ def test_a_code_that_cannot_be_delivered_is_audited(w):
 
 
 # --- required protection -------------------------------------------------------------------------------------------
-@pytest.mark.parametrize(("required", "allowed"), [
-    ("password", [False, True, False]), ("code", [False, False, True]), ("password-or-code", [False, True, True])])
+@pytest.mark.parametrize(
+    ("required", "allowed"),
+    [("password", [False, True, False]), ("code", [False, False, True]), ("password-or-code", [False, True, True])],
+)
 def test_a_group_can_require_protection_also_of_existing_links(w, required, allowed):
     variants = [{}, {"password_hash": "$h"}, {"emails": (EVE,)}]
     links = [w.link("out", **terms) for terms in variants]

@@ -31,10 +31,15 @@ def w(template):
 def test_a_link_needs_permission_rights_and_valid_terms(w):
     w.limit("drop-box")
     for command, code in (
-            (w.creation("out", days=31), Code.INVALID), (w.creation("out", days=0), Code.INVALID),
-            (w.creation("missing"), Code.NOT_FOUND), (w.creation("secret", "request"), Code.INVALID),
-            (w.creation("in", "request", max_downloads=1), Code.INVALID), (w.creation("f"), Code.PERMISSION),
-            (w.creation("out", emails=("a@b\r\nBcc: c@d",)), Code.INVALID), (w.creation("out", "x"), Code.PERMISSION)):
+        (w.creation("out", days=31), Code.INVALID),
+        (w.creation("out", days=0), Code.INVALID),
+        (w.creation("missing"), Code.NOT_FOUND),
+        (w.creation("secret", "request"), Code.INVALID),
+        (w.creation("in", "request", max_downloads=1), Code.INVALID),
+        (w.creation("f"), Code.PERMISSION),
+        (w.creation("out", emails=("a@b\r\nBcc: c@d",)), Code.INVALID),
+        (w.creation("out", "x"), Code.PERMISSION),
+    ):
         assert w.refused(command) == code, command
     w.link("f", "request")
     w.do("set group all", links="request")
@@ -74,8 +79,19 @@ def test_a_share_shows_only_what_is_published_below_its_path(w):
     assert w.lists(visitor, "out") == [b"a", b"broken", b"inner", b"outer", b"sub", b"up"]
     assert all(w.reads(visitor, name) and w.sees(visitor, name).size == BIG for name in ("out/a", "out/inner"))
     assert w.sees(visitor, "out/outer", follow=False).target == b""
-    for name in ("", "secret", "in", "out/outer", "out/up", "out/up/secret", "out/broken", "out/unfinished",
-                 "out/mounted", "out/mounted/x", "out/missing"):
+    for name in (
+        "",
+        "secret",
+        "in",
+        "out/outer",
+        "out/up",
+        "out/up/secret",
+        "out/broken",
+        "out/unfinished",
+        "out/mounted",
+        "out/mounted/x",
+        "out/missing",
+    ):
         assert w.sees(visitor, name) == w.lists(visitor, name) == Code.NOT_FOUND, name
         assert not w.reads(visitor, name) and not w.fetch(visitor, name=name), name
 
@@ -85,12 +101,22 @@ def test_a_visitor_changes_nothing_and_creates_no_credentials(w, kind):
     link = w.link("out", kind)
     visitor, a, new = w.visit(link), path("out/a"), path("out/new")
     target = c.UploadTarget(w.stat("out")["id"], b"new", 0, 0, 0o644, "/out/new", None)
-    for command in (c.Mkdir(visitor, new), c.Remove(visitor, a), c.Rmdir(visitor, path("out/sub")),
-                    c.Rename(visitor, a, new), c.SetStat(visitor, a, Attrs(mode=0)), c.Symlink(visitor, new, b"/"),
-                    c.Link(visitor, a, new), c.OpenChecksum(visitor, a), c.RegisterUpload(visitor, target),
-                    c.PutFile(visitor, target, content(0), b"", "", Attrs()), w.creation("out", session=visitor),
-                    c.PublishStaged(visitor, target, content(1), w.placement, "", Attrs()),
-                    c.ShareLinkRevoke(link, visitor), c.BeginUpload(visitor, path("secret"))):
+    for command in (
+        c.Mkdir(visitor, new),
+        c.Remove(visitor, a),
+        c.Rmdir(visitor, path("out/sub")),
+        c.Rename(visitor, a, new),
+        c.SetStat(visitor, a, Attrs(mode=0)),
+        c.Symlink(visitor, new, b"/"),
+        c.Link(visitor, a, new),
+        c.OpenChecksum(visitor, a),
+        c.RegisterUpload(visitor, target),
+        c.PutFile(visitor, target, content(0), b"", "", Attrs()),
+        w.creation("out", session=visitor),
+        c.PublishStaged(visitor, target, content(1), w.placement, "", Attrs()),
+        c.ShareLinkRevoke(link, visitor),
+        c.BeginUpload(visitor, path("secret")),
+    ):
         assert w.refused(command) == Code.PERMISSION, command
     assert w.machine.namespace.quota_at(visitor, a).code == Code.PERMISSION
     assert w.apply(c.BeginUpload(visitor, new)).ok == (kind == "request")
@@ -111,9 +137,18 @@ def test_a_login_must_name_a_link_of_its_user_in_both_method_and_source(w):
     link = w.link("out")
     arrival = w.arrival(link)
     assert w.refused(w.arrival(link, user="bob")) == Code.NOT_FOUND
-    assert w.refused(c.ProtocolLogin(*(getattr(arrival, name) for name in ("member", "epoch", "user", "address")),
-                                     "api-key", arrival.credential, protocol="https", source=f"link:{link}")
-                     ) == Code.INVALID
+    assert (
+        w.refused(
+            c.ProtocolLogin(
+                *(getattr(arrival, name) for name in ("member", "epoch", "user", "address")),
+                "api-key",
+                arrival.credential,
+                protocol="https",
+                source=f"link:{link}",
+            )
+        )
+        == Code.INVALID
+    )
 
 
 STOPS = {
@@ -121,8 +156,11 @@ STOPS = {
     "expired": lambda w, link: setattr(w, "now_ms", w.now_ms + DAY_MS),
     "owner disabled": lambda w, link: w.ok(c.UserSet("ann", enabled=False)),
     "owner expired": lambda w, link: w.do("set user ann", expires="2020-01-01T00:00:00Z"),
-    "owner re-created": lambda w, link: (w.do("remove user ann", force=True), w.do("add user ann", groups=["all"]),
-                                         w.limit("all")),
+    "owner re-created": lambda w, link: (
+        w.do("remove user ann", force=True),
+        w.do("add user ann", groups=["all"]),
+        w.limit("all"),
+    ),
     "links not allowed": lambda w, link: w.do("set group all", links="request"),
     "HTTPS not allowed": lambda w, link: w.do("set user ann", protocols="sftp"),
     "right lost": lambda w, link: w.limit("list,write"),
@@ -162,7 +200,15 @@ def test_a_request_only_adds_files_and_reveals_no_name(w):
     for name in ("old.csv", "old.csv", "way", "draft.tar.gz", long, long):
         w.put(visitor, f"in/{name}", 5)
     assert {name.decode() for name in w.names("in")} == {
-        "old.csv", "old (2).csv", "old (3).csv", "way", "way (2)", "draft (2).tar.gz", long, "ä" * 123 + " (2).pdf"}
+        "old.csv",
+        "old (2).csv",
+        "old (3).csv",
+        "way",
+        "way (2)",
+        "draft (2).tar.gz",
+        long,
+        "ä" * 123 + " (2).pdf",
+    }
     assert w.stat("in/old.csv")["size"] == w.stat("secret")["size"] == BIG and w.stat("in/draft.tar.gz")["partial"]
     assert w.events()[:2] == ["upload /ann/in/old (2).csv 5", "link-used /ann/in/old (2).csv 5"]
     for name in ("in/sub/x", "in/x.part", "in"):
@@ -191,8 +237,11 @@ def test_a_request_is_subject_to_the_owners_limits_and_to_inspection(w):
     w.rule(on=("inspect",))
     plain = publishing(1)
     assert w.code(plain) == Code.UNINSPECTED and w.machine.inspection.case_of_publish(plain).rules
-    assert "refused" in w.ok(c.ScreenedPublish(visitor, plain.upload, plain.manifest, w.placement, "", Attrs(), 0,
-                                               False, Verdict(rule="r", reason="virus")))
+    assert "refused" in w.ok(
+        c.ScreenedPublish(
+            visitor, plain.upload, plain.manifest, w.placement, "", Attrs(), 0, False, Verdict(rule="r", reason="virus")
+        )
+    )
     assert w.names("in") == [b"old.csv"] and not any(outcome.startswith("ok") for outcome in w.outcomes())
 
 

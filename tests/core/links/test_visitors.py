@@ -91,8 +91,10 @@ def test_a_visitor_does_not_displace_the_downloads_of_another(w, monkeypatch):
 def test_new_cookies_give_an_address_only_a_limited_number_of_sessions(w, monkeypatch):
     monkeypatch.setattr(identities, "MAX_SESSIONS_OF_HOST", 2)
     link = w.link("out")
-    assert [w.apply(w.arrival(link, address, visitor=str(number))).ok
-            for number, address in enumerate((HERE, HERE, HERE, ELSEWHERE))] == [True, True, False, True]
+    assert [
+        w.apply(w.arrival(link, address, visitor=str(number))).ok
+        for number, address in enumerate((HERE, HERE, HERE, ELSEWHERE))
+    ] == [True, True, False, True]
 
 
 # --- uploads -------------------------------------------------------------------------------------------------------
@@ -103,7 +105,14 @@ def test_unfinished_uploads_are_limited_for_each_visitor_and_displace_only_its_o
     first = w.resumable(joe, "in/x")
     w.ok(first)
     assert [w.apply(w.resumable(who, "in/x")).ok for who in (eve, eve, eve, joe, far, far, w.ann)] == [
-        True, True, False, False, True, False, True]
+        True,
+        True,
+        False,
+        False,
+        True,
+        False,
+        True,
+    ]
     w.wait(REPLACEABLE_AFTER_MS + 1000)
     assert [w.apply(w.resumable(eve, "in/x")).ok for _ in range(3)] == [True, True, False]
     w.publish(joe, w.ok(c.ResumableOpen(joe, first.spec.key, 0, None))["upload"], 10)
@@ -145,8 +154,18 @@ def test_a_share_hides_files_until_their_senders_have_finished(w, monkeypatch):
 
 def test_a_share_hides_small_uploads_that_may_still_grow(w):
     visitor = w.visit(w.link("out"))
-    ftp = w.ok(c.FtpLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", HERE, "password",
-                          w.machine.users.get("ann").credential, protocol="ftps", is_tls=True))["session"]
+    ftp = w.ok(
+        c.FtpLogin(
+            "id-n1",
+            w.machine.members.epoch("id-n1"),
+            "ann",
+            HERE,
+            "password",
+            w.machine.users.get("ann").credential,
+            protocol="ftps",
+            is_tls=True,
+        )
+    )["session"]
     for session, name in ((w.ann, "synced"), (ftp, "cut"), (ftp, "whole")):
         target = c.UploadTarget(w.stat("out/sub")["id"], name.encode(), 0, 0, 0o644, f"/out/sub/{name}", None)
         w.ok(c.PutFile(session, target, content(1), b"x", "", c.Attrs(), goes_on=name == "synced"))

@@ -31,8 +31,15 @@ def ahead(w, days=70):
 
 
 def login(w, step=0):
-    return c.Login("id-n3", w.machine.members.epoch("id-n3"), "ann", HERE, "password+totp" if step else "password",
-                   w.machine.users.get("ann").credential, step=step)
+    return c.Login(
+        "id-n3",
+        w.machine.members.epoch("id-n3"),
+        "ann",
+        HERE,
+        "password+totp" if step else "password",
+        w.machine.users.get("ann").credential,
+        step=step,
+    )
 
 
 @pytest.mark.parametrize("level", [RELEASE_0_4, RELEASE_0_5])

@@ -16,8 +16,12 @@ from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
-NAMES = [f"{directory}{number}{ending}" for directory in ("", "f/", "f/d/", "g/") for number in range(12)
-         for ending in ("", ".filepart")]
+NAMES = [
+    f"{directory}{number}{ending}"
+    for directory in ("", "f/", "f/d/", "g/")
+    for number in range(12)
+    for ending in ("", ".filepart")
+]
 ATTRS = [*[c.Attrs()] * 8, c.Attrs(mode=0o100600, atime=1, mtime=2), c.Attrs(uid=12345), c.Attrs(size=3)]
 SETUPS = {
     "plain": lambda world: None,
@@ -26,8 +30,9 @@ SETUPS = {
     "quota": lambda world: world.ok(c.UserSet("ann", quota_bytes=700)),
     "retention": lambda world: world.policy(trash_s=60),
     "rule": lambda world: world.rule(on=["upload", "download"]),
-    "partial uploads": lambda world: [world.checkpoint(world.ann, world.begin(world.ann, name)["upload"], 5)
-                                      for name in NAMES[::3]],
+    "partial uploads": lambda world: [
+        world.checkpoint(world.ann, world.begin(world.ann, name)["upload"], 5) for name in NAMES[::3]
+    ],
 }
 
 
@@ -38,8 +43,15 @@ def play(world, chance, targets):
         for name in chance.choices(chance.sample(NAMES, 8), k=chance.randint(1, 12)):
             session, size = chance.choice((world.ann, world.bob)), chance.choice((0, 100, 300))
             if kind == "put":
-                command = c.PutFile(session, targets[session, name], content(size), bytes(size), "digest",
-                                    chance.choice(ATTRS), chance.random() < 0.05)
+                command = c.PutFile(
+                    session,
+                    targets[session, name],
+                    content(size),
+                    bytes(size),
+                    "digest",
+                    chance.choice(ATTRS),
+                    chance.random() < 0.05,
+                )
                 yield replace(command, stored=b"?") if chance.random() < 0.03 else command
             elif kind == "open":
                 yield c.OpenRead(session, path(name))
@@ -53,8 +65,11 @@ def test_applying_entries_in_bulk_matches_applying_them_one_by_one(monkeypatch, 
     monkeypatch.setattr(opens, "MAX_OPENS_PER_SESSION", 3)
     r.ok(c.ConfigSet("upload.inline", "on"))
     prepare, chance = r.machine.inline_uploads.prepare, Random(f"{setup} {seed}")
-    targets = {(session, name): prepare(session, path(name), truncate=True, mode=0o640).target
-               for session in (r.ann, r.bob) for name in NAMES}
+    targets = {
+        (session, name): prepare(session, path(name), truncate=True, mode=0o640).target
+        for session in (r.ann, r.bob)
+        for name in NAMES
+    }
     SETUPS[setup](r)
     other, first, expected = r.copied(":memory:"), len(r.entries), []
     r.machine._series.clear()

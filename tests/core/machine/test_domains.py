@@ -42,14 +42,35 @@ def test_every_command_has_a_handler_and_a_known_feature_level() -> None:
 
 def test_the_released_steps_of_plans_never_change() -> None:
     """The log stores a step by the name of its class."""
-    def released(in_plan: InPlan) -> set[str]:
-        return {kind.__name__ for kind in c.COMMANDS.values()
-                if kind.in_plan is in_plan and kind.feature_level <= RELEASE_0_4}
 
-    assert released(InPlan.ALONE) == {"RuleSet", "RetentionSet", "ProviderSet", "UserProviderSet", "SyslogSet",
-                                      "ExpectationSet", "ConnectionSet", "PullJobRemove"}
-    assert released(InPlan.BATCHED) == {"UserTotp", "UserCaAdd", "UserCaRemove", "UserCaRevoke", "BanAdd", "BanRemove",
-                                        "PullJobSet", "MailServerSet", "AcmeSet"}
+    def released(in_plan: InPlan) -> set[str]:
+        return {
+            kind.__name__
+            for kind in c.COMMANDS.values()
+            if kind.in_plan is in_plan and kind.feature_level <= RELEASE_0_4
+        }
+
+    assert released(InPlan.ALONE) == {
+        "RuleSet",
+        "RetentionSet",
+        "ProviderSet",
+        "UserProviderSet",
+        "SyslogSet",
+        "ExpectationSet",
+        "ConnectionSet",
+        "PullJobRemove",
+    }
+    assert released(InPlan.BATCHED) == {
+        "UserTotp",
+        "UserCaAdd",
+        "UserCaRemove",
+        "UserCaRevoke",
+        "BanAdd",
+        "BanRemove",
+        "PullJobSet",
+        "MailServerSet",
+        "AcmeSet",
+    }
 
 
 def test_two_components_cannot_handle_the_same_command(world: World) -> None:
@@ -58,8 +79,12 @@ def test_two_components_cannot_handle_the_same_command(world: World) -> None:
 
 
 def test_the_feature_levels_run_the_sql_of_all_domains() -> None:
-    declared = [(number, statement) for module in modules_named("tables")
-                for number, layout in module["LAYOUTS"].items() for statement in layout.statements]
+    declared = [
+        (number, statement)
+        for module in modules_named("tables")
+        for number, layout in module["LAYOUTS"].items()
+        for statement in layout.statements
+    ]
     run = [(level.number, statement) for level in (levels.INITIAL, *levels.LEVELS) for statement in level.changes]
     assert sorted(declared) == sorted(run)
 
@@ -67,5 +92,5 @@ def test_the_feature_levels_run_the_sql_of_all_domains() -> None:
 def test_the_digest_covers_every_table_but_the_logs(world: World) -> None:
     for level in levels.LEVELS:
         world.rise(level.number)
-        tables = {name for name, in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+        tables = {name for (name,) in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
         assert set(levels.CURRENT.tables(level.number)) == tables - {"audit", "reference_log", "reference_log_sizes"}

@@ -21,12 +21,18 @@ from tests.support.core.random_workflows import set_rule
 from tests.support.core.replay import AtLevel, assert_same_replay, random_logs
 from tests.support.core.tenant_world import GRANT, change
 
-pytestmark = [pytest.mark.slow,
-              pytest.mark.skipif(not is_in_history(RELEASED_0_3), reason="the git history of the releases is missing")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not is_in_history(RELEASED_0_3), reason="the git history of the releases is missing"),
+]
 TARGETS = (b"../bob", b"../../bob", b"/t/partners/bob", b"/partners/bob", b"/data", b"..", b"../ann", b".", b"/f")
-DELETING_RULES = (*({"actions": [{"line": "delete"}], **fields}
-                    for fields in ({}, {"restorable": "1h"}, {"restorable": "off"}, {"restorable": 1})),
-                  {"actions": [{"line": "delete restorable=1h", "restorable": "1h"}]})
+DELETING_RULES = (
+    *(
+        {"actions": [{"line": "delete"}], **fields}
+        for fields in ({}, {"restorable": "1h"}, {"restorable": "off"}, {"restorable": 1})
+    ),
+    {"actions": [{"line": "delete restorable=1h", "restorable": "1h"}]},
+)
 
 
 class AtLevel12(AtLevel, Pulling):
@@ -58,16 +64,26 @@ def use_names_of_level_12(w):
     """Applies old commands that contain new protocols, fields and options."""
     lists = ("ftps", "sftp, ftps", "all,ftps", "pull", "all")
     for holder in ("user ann", "group all", "folder f"):
-        for fields in (*({"protocols": text} for text in lists), {"ftp_certificate_required": True},
-                       {"ftp_certificates": ""}, {"unknown": 1}):
+        for fields in (
+            *({"protocols": text} for text in lists),
+            {"ftp_certificate_required": True},
+            {"ftp_certificates": ""},
+            {"unknown": 1},
+        ):
             w.apply(change(f"set {holder}", **fields))
     for key in (*(key for key, option in OPTIONS.items() if option.level > WEB_ACCESS), "unknown"):
         w.apply(c.ConfigSet(key, "on"))
     for text in lists:
         w.apply(c.ConfigSet("login.protocols", text))
     set_rule(w, "new", on=["upload", "login"], protocols="ftps,pull")
-    login = ("id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.1:5000", "password",
-             w.machine.users.get("ann").credential)
+    login = (
+        "id-n1",
+        w.machine.members.epoch("id-n1"),
+        "ann",
+        "192.0.2.1:5000",
+        "password",
+        w.machine.users.get("ann").credential,
+    )
     for protocol in ("ftps", "pull", "https"):
         w.apply(c.ProtocolLogin(*login, protocol=protocol))
         w.apply(c.ProtocolLoginRefused("id-n1", (("192.0.2.1", "ann", "wrong password", 1),), protocol))
@@ -94,10 +110,15 @@ def follow(w, clerk, link):
     w.perform("copy", f"/:t/{link}/copies/{w.index}")
     if begun := w.apply(c.BeginUpload(clerk, file, truncate=True)).value:
         w.publish(clerk, begun["upload"], 7)
-    for command in (c.ShareLinkCreate(clerk, "share", file, f"share {w.index}", w.now_ms + 60_000),
-                    c.ShareLinkCreate(clerk, "request", file[:-1], f"request {w.index}", w.now_ms + 60_000),
-                    c.SetStat(clerk, file, c.Attrs(mode=0o600)), c.Mkdir(clerk, other), c.Rmdir(clerk, other),
-                    c.Link(clerk, file, other), c.Remove(clerk, other)):
+    for command in (
+        c.ShareLinkCreate(clerk, "share", file, f"share {w.index}", w.now_ms + 60_000),
+        c.ShareLinkCreate(clerk, "request", file[:-1], f"request {w.index}", w.now_ms + 60_000),
+        c.SetStat(clerk, file, c.Attrs(mode=0o600)),
+        c.Mkdir(clerk, other),
+        c.Rmdir(clerk, other),
+        c.Link(clerk, file, other),
+        c.Remove(clerk, other),
+    ):
         w.apply(command)
     w.perform("move", f"/:t/{link}/moved{w.index}")
 
@@ -183,8 +204,11 @@ def pull_files_with_wrong_sizes(w):
 
 
 def test_logs_give_the_released_programs_state_and_outcomes(tmp_path):
-    worlds = [*random_logs(EXPECTED_FILES, use_names_of_level_11), *random_logs(WEB_ACCESS, use_names_of_level_12),
-              *random_logs(PULL_JOBS, use_names_of_level_13)]
+    worlds = [
+        *random_logs(EXPECTED_FILES, use_names_of_level_11),
+        *random_logs(WEB_ACCESS, use_names_of_level_12),
+        *random_logs(PULL_JOBS, use_names_of_level_13),
+    ]
     for scenario in (leave_subdirectories_by_links, delete_after_downloads, pull_files_with_wrong_sizes):
         worlds.append(w := AtLevel12(PULL_JOBS, tmp_path / scenario.__name__))
         scenario(w)

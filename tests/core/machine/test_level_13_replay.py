@@ -33,8 +33,10 @@ from tests.support.core.sample_commands import FULL
 from tests.support.core.tenant_world import change
 from tests.support.tiers import scaled
 
-pytestmark = [pytest.mark.slow,
-              pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history of the releases is missing")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history of the releases is missing"),
+]
 COMMANDS = [command for command in c.COMMANDS.values() if command.feature_level == RELEASE_0_4]
 DAY_MS = 24 * HOUR_MS
 MEMBER = "id-n1"
@@ -134,8 +136,9 @@ def enroll_and_revoke_a_user(w):
     w.do("set group all", totp_required=True)
     hashes = tuple(f"{number:064x}" for number in range(20))
     login = (MEMBER, w.epoch, "ann", HERE, "password")
-    sign_in = w.ok(c.UserEnroll(*login, w.credential("ann"), 0, "ticket", 0, "", b"seed", w.now_ms // STEP_MS,
-                                hashes[:10]))["id"]
+    sign_in = w.ok(
+        c.UserEnroll(*login, w.credential("ann"), 0, "ticket", 0, "", b"seed", w.now_ms // STEP_MS, hashes[:10])
+    )["id"]
     browser = w.ok(c.ProtocolLogin(*login, w.credential("ann"), protocol="https", source=f"sign-in:{sign_in}"))
     w.ok(c.OwnRecoveryCodesSet(browser["session"], hashes[10:]))
     w.ok(c.OwnPasswordSet(browser["session"], w.credential("ann"), "own", "next ticket"))
@@ -158,8 +161,17 @@ def order_certificates(w):
     def begin():
         job = AcmeState.read(w.machine.settings).last_job + 1
         w.ok(c.AcmeAssign(job, 1, MEMBER))
-        w.ok(c.AcmeSave(job, 1, b"account key", "https://ca.example/account", "https://ca.example/order", b"key",
-                        (("files.example", "0" * 64),)))
+        w.ok(
+            c.AcmeSave(
+                job,
+                1,
+                b"account key",
+                "https://ca.example/account",
+                "https://ca.example/order",
+                b"key",
+                (("files.example", "0" * 64),),
+            )
+        )
         w.ok(c.AcmeAssign(job, 2, "id-n2"))
         return job, 2
 
@@ -177,12 +189,17 @@ def import_files(w):
         return c.ImportEntry(w.machine.users.get("ann").uid, path(name), kind, 0o750, 1000, 2000, stamp, **fields)
 
     def file(name, size, **fields):
-        return entry(name, FILE, str(size), size=size, digest=f"d{size}", has_content=True, manifest=content(size),
-                     **fields)
+        return entry(
+            name, FILE, str(size), size=size, digest=f"d{size}", has_content=True, manifest=content(size), **fields
+        )
 
     small = file("old/deep/small", 5, stored=bytes(5))
-    tree = (entry("old", DIRECTORY), small, file("old/large", 3_000_000, placement=w.placement),
-            entry("old/link", LINK, target=b"large"))
+    tree = (
+        entry("old", DIRECTORY),
+        small,
+        file("old/large", 3_000_000, placement=w.placement),
+        entry("old/link", LINK, target=b"large"),
+    )
     for result in ("new", "unchanged"):
         w.ok(c.ImportStart("/ann/old", "/srv/old", "root"))
         assert {w.ok(command)["result"] for command in tree} == {result}
@@ -206,8 +223,11 @@ def upload_and_discard(w):
     w.ok(c.NoteSentName(w.ann, path("order.1.csv"), b"order.csv"))
     w.put(w.ann, "order.1.csv")
     opened = w.ok(c.OpenRead(w.ann, path("secret")))
-    w.ok(c.NoteOverwrite(w.ann, w.machine.users.get("ann").home, b"secret", opened["file"], opened["version"], True,
-                         b"fingerprint"))
+    w.ok(
+        c.NoteOverwrite(
+            w.ann, w.machine.users.get("ann").home, b"secret", opened["file"], opened["version"], True, b"fingerprint"
+        )
+    )
     w.put(ftp := ftp_sessions.login(w), "blocks")
     w.ok(c.FinishBlocks(ftp, path("blocks")))
 
@@ -217,8 +237,11 @@ def journal_downloads(w):
     size = file["size"]
     opened = (w.ann, "ann", HERE, file["file"], file["version"], "/secret", size, file["digest"], w.index, "", w.now_ms)
     w.ok(c.OpenJournalBegin("journal", MEMBER))
-    w.ok(c.RecordReads(MEMBER, ((1, opened),), w.index, (("journal", 64),),
-                       ((w.ann, -1, size, size, CLOSED, ((0, size),)),)))
+    w.ok(
+        c.RecordReads(
+            MEMBER, ((1, opened),), w.index, (("journal", 64),), ((w.ann, -1, size, size, CLOSED, ((0, size),)),)
+        )
+    )
     w.ok(c.OpenJournalReplay("journal", ((64, opened), (128, opened))))
     w.ok(c.OpenJournalEnd("journal", "damaged"))
 
@@ -226,10 +249,13 @@ def journal_downloads(w):
 def unpack_an_archive(w):
     w.rule("unpack", names="*.zip")
     w.put(w.ann, "a.zip")
-    event, = w.machine.events.page(rule="unpack")
+    (event,) = w.machine.events.page(rule="unpack")
     w.ok(c.PushHandOver(event.id, event.turn, event.member, "id-n3"))
-    w.ok(c.EventEntry(event.id, event.turn, "", "unzip 1", "/ann/unpacked", content=content(7), digest="d",
-                      placement=w.placement))
+    w.ok(
+        c.EventEntry(
+            event.id, event.turn, "", "unzip 1", "/ann/unpacked", content=content(7), digest="d", placement=w.placement
+        )
+    )
     assert w.stat("unpacked")["size"] == 7
     w.ok(c.RuleRewind("unpack", w.now_ms - HOUR_MS))
 
@@ -251,7 +277,7 @@ def remove_versions_and_audit_records(w):
     w.policy("/:f", versions=2)
     for size in (1, 2):
         w.put(w.ann, "f/a", size)
-    kept, = w.machine.retention.trash_store.kept("/:f/a", trash=False, after=0, limit=2)
+    (kept,) = w.machine.retention.trash_store.kept("/:f/a", trash=False, after=0, limit=2)
     w.ok(c.KeptDrop(kept["version"], content(1)))
     pack = draft(w.machine.audit, 4)
     w.ok(c.AuditPack(pack.records, pack.head, pack.root, pack.bloom, content(len(pack.data)), w.placement))
@@ -266,7 +292,7 @@ def remove_versions_and_audit_records(w):
 
 
 def apply_a_staged_plan(w):
-    line, = plans.encode([Change("add", "user", "planned", {})], lambda _: 0)
+    (line,) = plans.encode([Change("add", "user", "planned", {})], lambda _: 0)
     w.ok(c.Stage("plan", 0, line + b"\n"))
     w.ok(c.PlanStartStaged("plan", 1, 1))
     w.ok(c.PlanStep("plan"))
@@ -279,15 +305,18 @@ def maintain_backups(w):
     for sealed in (b"", b"new"):
         w.ok(c.BackupPassphraseChange("nas", version, sealed))
     w.ok(c.BackupBegin("nas", "run", MEMBER))
-    job, = w.machine.backups.running()
+    (job,) = w.machine.backups.running()
     w.ok(c.BackupVerified(job.id, job.attempt, w.now_ms + 1))
     w.ok(c.BackupRewind("nas", w.now_ms - HOUR_MS))
     w.ok(c.RestoreOrigin("lost cluster", 5, ("a difference",)))
 
 
 def rotate_the_ca(w):
-    w.ok(c.AuthorityRotate("old", "new", "f" * 64, "cross", w.machine.settings.key, b"sealed", w.now_ms,
-                           w.now_ms + DAY_MS))
+    w.ok(
+        c.AuthorityRotate(
+            "old", "new", "f" * 64, "cross", w.machine.settings.key, b"sealed", w.now_ms, w.now_ms + DAY_MS
+        )
+    )
     for member in MEMBERS:
         w.ok(c.AuthorityAdopt(member.id, "new"))
     w.ok(c.AuthorityFinish())
@@ -301,10 +330,12 @@ def repeat_at_random(w, first, dice):
         w.apply(command)
 
 
-LOGS = ((invite_and_reset_passwords, mail_links, enroll_and_revoke_a_user),
-        (enroll_gateways, order_certificates, rotate_the_ca, maintain_backups, apply_a_staged_plan),
-        (journal_downloads, unpack_an_archive, track_remote_files, upload_and_discard, import_files),
-        (remove_versions_and_audit_records, set_every_option))
+LOGS = (
+    (invite_and_reset_passwords, mail_links, enroll_and_revoke_a_user),
+    (enroll_gateways, order_certificates, rotate_the_ca, maintain_backups, apply_a_staged_plan),
+    (journal_downloads, unpack_an_archive, track_remote_files, upload_and_discard, import_files),
+    (remove_versions_and_audit_records, set_every_option),
+)
 
 
 def test_logs_give_the_released_programs_state_and_outcomes(tmp_path):

@@ -16,8 +16,10 @@ from tests.support.core.replay import OldPlay
 from tests.support.core.retention_world import Keeps
 from tests.support.tiers import scaled
 
-pytestmark = [pytest.mark.slow,
-              pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git history of the releases is missing")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git history of the releases is missing"),
+]
 REPLAY = """
 import sys, msgpack
 from raftmft.core.machine import Entry, Machine
@@ -50,6 +52,7 @@ def test_a_random_log_gives_the_released_programs_state_and_outcomes(tmp_path):
         logs.append([(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries])
         digests.append(w.machine.digest())
     unpack(RELEASED_0_2, tmp_path)
-    replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=tmp_path,
-                              stdout=subprocess.PIPE, check=True)
+    replayed = subprocess.run(
+        [sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=tmp_path, stdout=subprocess.PIPE, check=True
+    )
     assert replayed.stdout.decode().split() == digests, "the position in the list is the seed"

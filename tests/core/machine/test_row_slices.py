@@ -72,8 +72,12 @@ def test_the_sql_cost_of_a_digest_does_not_depend_on_the_number_of_rows(world):
 
 def test_every_table_is_read_by_its_primary_key(world):
     for table, key in world.machine.tables.items():
-        primary = [name for name, in world.machine._db.execute(
-            "SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", (table,))]
+        primary = [
+            name
+            for (name,) in world.machine._db.execute(
+                "SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", (table,)
+            )
+        ]
         assert key == ", ".join(primary) or table in SINGLE_ROW, table
         assert len(primary) <= row_slices.MAX_KEY_COLUMNS, table
 

@@ -35,15 +35,24 @@ def old_sqlite(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("old_sqlite")
-@pytest.mark.parametrize("command", [
-    "init --cluster-name c --data-dir new --name a --advertise 127.0.0.1 --listen 127.0.0.1",
-    "join --token-file file --data-dir new --name a --advertise 127.0.0.1",
-    "restore file --data-dir new --name a --advertise 127.0.0.1",
-    "node --data-dir new", "node --auto --data-dir new", "dev --dir file/new", "recover --data-dir .",
-    "backup verify file", "backup verify ./ --passphrase-file file",
-    "backup extract ./ --passphrase-file file --to new"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "init --cluster-name c --data-dir new --name a --advertise 127.0.0.1 --listen 127.0.0.1",
+        "join --token-file file --data-dir new --name a --advertise 127.0.0.1",
+        "restore file --data-dir new --name a --advertise 127.0.0.1",
+        "node --data-dir new",
+        "node --auto --data-dir new",
+        "dev --dir file/new",
+        "recover --data-dir .",
+        "backup verify file",
+        "backup verify ./ --passphrase-file file",
+        "backup extract ./ --passphrase-file file --to new",
+    ],
+)
 def test_an_old_version_is_refused_before_anything_is_written(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("file").touch(0o600)
     result = CliRunner().invoke(cli, command)
@@ -58,13 +67,22 @@ def test_doctor_reports_an_old_version() -> None:
     assert (finding.verdict, finding.found) == ("problem", REFUSAL)
 
 
-@pytest.mark.parametrize(("sql", "cause"), [
-    (WRONG, Cause.STATEMENT), ("SELECT unknown()", Cause.STATEMENT), ("SELECT * FROM absent", Cause.STATEMENT),
-    ("INSERT INTO t VALUES (NULL)", Cause.CONSTRAINT), ("ATTACH 'garbage' AS g", Cause.DAMAGE),
-    ("ATTACH 'absent/db' AS a", Cause.ACCESS), ("ATTACH 'db' AS again; BEGIN EXCLUSIVE", Cause.LOCK),
-    ("PRAGMA max_page_count = 2; INSERT INTO t VALUES (zeroblob(100000))", Cause.FULL)])
+@pytest.mark.parametrize(
+    ("sql", "cause"),
+    [
+        (WRONG, Cause.STATEMENT),
+        ("SELECT unknown()", Cause.STATEMENT),
+        ("SELECT * FROM absent", Cause.STATEMENT),
+        ("INSERT INTO t VALUES (NULL)", Cause.CONSTRAINT),
+        ("ATTACH 'garbage' AS g", Cause.DAMAGE),
+        ("ATTACH 'absent/db' AS a", Cause.ACCESS),
+        ("ATTACH 'db' AS again; BEGIN EXCLUSIVE", Cause.LOCK),
+        ("PRAGMA max_page_count = 2; INSERT INTO t VALUES (zeroblob(100000))", Cause.FULL),
+    ],
+)
 def test_errors_are_described_by_their_cause(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sql: str, cause: Cause) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sql: str, cause: Cause
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("garbage").write_bytes(b"x" * 5000)
     with closing(sqlite3.connect("db", timeout=0)) as db, pytest.raises(sqlite3.Error) as caught:
@@ -90,7 +108,8 @@ def test_an_sql_error_in_apply_stops_the_member_without_an_outcome(tmp_path: Pat
 
 
 def test_an_sql_error_does_not_make_a_snapshot_or_backup_damaged(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "state.db"
     database.open_state(str(path)).close()
     with closing(StateTrees(path)) as trees:

@@ -215,9 +215,13 @@ def test_a_failing_entry_does_not_touch_its_neighbours_in_the_batch(world: World
     session = world.login()
     huge = c.SetStat(session, (), c.Attrs(), file=1 << 70)  # overflows SQLite's integers
     index = world.index
-    outcomes = world.machine.apply_batch([
-        Entry(index + 1, 1, c.Envelope(c.UserAdd("bob"))), Entry(index + 2, 1, c.Envelope(huge)),
-        Entry(index + 3, 1, c.Envelope(c.UserAdd("cat")))])
+    outcomes = world.machine.apply_batch(
+        [
+            Entry(index + 1, 1, c.Envelope(c.UserAdd("bob"))),
+            Entry(index + 2, 1, c.Envelope(huge)),
+            Entry(index + 3, 1, c.Envelope(c.UserAdd("cat"))),
+        ]
+    )
     assert [o.rejection.code if o.rejection else None for o in outcomes] == [None, Code.INTERNAL, None]
     assert world.machine.users.get("bob") and world.machine.users.get("cat")
 
@@ -229,8 +233,16 @@ def test_an_outcome_that_cannot_be_encoded_is_an_internal_error_and_rolled_back(
     assert world.machine.users.get("ann") is None
 
 
-@pytest.mark.parametrize("error", [OSError("disk"), MemoryError(), sqlite3.OperationalError("disk I/O error"),
-                                   sqlite3.DatabaseError("malformed"), KeyboardInterrupt()])
+@pytest.mark.parametrize(
+    "error",
+    [
+        OSError("disk"),
+        MemoryError(),
+        sqlite3.OperationalError("disk I/O error"),
+        sqlite3.DatabaseError("malformed"),
+        KeyboardInterrupt(),
+    ],
+)
 def test_a_local_error_stops_the_state_machine_and_commits_nothing(world: World, error: BaseException) -> None:
     def failing(command: c.UserSet) -> dict:
         raise error
@@ -239,8 +251,9 @@ def test_a_local_error_stops_the_state_machine_and_commits_nothing(world: World,
     world.machine._handlers[c.UserSet] = failing
     told = RaftmftError if isinstance(error, sqlite3.Error) else type(error)
     with pytest.raises(told, match=str(error) if told is RaftmftError else None):
-        world.machine.apply_batch([Entry(applied + 1, 1, c.Envelope(c.UserAdd("ann"))),
-                                   Entry(applied + 2, 1, c.Envelope(c.UserSet("ann")))])
+        world.machine.apply_batch(
+            [Entry(applied + 1, 1, c.Envelope(c.UserAdd("ann"))), Entry(applied + 2, 1, c.Envelope(c.UserSet("ann")))]
+        )
     assert world.machine.applied == applied and world.state() == before
     with pytest.raises(RaftmftError, match="stop the node"):
         world.machine.apply_batch([Entry(applied + 1, 1, c.Envelope(c.NoOp()))])
@@ -260,7 +273,10 @@ def test_a_cluster_is_bootstrapped_only_once(tmp_path: Path) -> None:
     assert world.machine.is_bootstrapped and settings.placement == world.index
     assert (settings.cluster, settings.cluster_id, settings.replicas) == ("test", "c0ffee", 3)
     assert (settings.host_public_key, settings.sealed_host_key, settings.sealed_ca_key) == (
-        "ssh-ed25519 AAAA host", b"sealed host", b"sealed ca")
+        "ssh-ed25519 AAAA host",
+        b"sealed host",
+        b"sealed ca",
+    )
     assert [m.id for m in world.machine.members.list()] == ["id-n1", "id-n2", "id-n3"]
     assert world.refused(BOOTSTRAP) == Code.EXISTS
 
@@ -280,8 +296,10 @@ def test_a_bootstrap_that_fails_late_leaves_no_cluster(tmp_path: Path) -> None:
     world.ok(BOOTSTRAP)
 
 
-@pytest.mark.parametrize("change", [
-    {"members": ()}, {"members": (BOOTSTRAP.members[0],) * 2}, {"replicas": 0}, {"replicas": 99}, {"cluster": ""}])
+@pytest.mark.parametrize(
+    "change",
+    [{"members": ()}, {"members": (BOOTSTRAP.members[0],) * 2}, {"replicas": 0}, {"replicas": 99}, {"cluster": ""}],
+)
 def test_an_invalid_bootstrap_is_refused(tmp_path: Path, change: dict) -> None:
     world = World(tmp_path / "s", bootstrap=False)
     fields = {f: getattr(BOOTSTRAP, f) for f in BOOTSTRAP.__dataclass_fields__}

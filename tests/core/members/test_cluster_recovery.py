@@ -91,8 +91,14 @@ def test_a_witness_that_survives_stores_and_serves(world: World) -> None:
 
 
 def test_a_malformed_recovery_or_restore_is_refused(world: World, tmp_path: Path) -> None:
-    for bad in (replace(RECOVER, how="else"), replace(RECOVER, cluster_id=""), replace(RECOVER, cluster_id="c0ffee"),
-                replace(RECOVER, key=""), replace(RESTORE, sealed_ca_key=b""), replace(RECOVER, not_after_ms=-1),
-                replace(RESTORE, member=replace(FRESH, host="a b"))):
+    for bad in (
+        replace(RECOVER, how="else"),
+        replace(RECOVER, cluster_id=""),
+        replace(RECOVER, cluster_id="c0ffee"),
+        replace(RECOVER, key=""),
+        replace(RESTORE, sealed_ca_key=b""),
+        replace(RECOVER, not_after_ms=-1),
+        replace(RESTORE, member=replace(FRESH, host="a b")),
+    ):
         assert world.refused(bad) == Code.INVALID, bad
     assert World(tmp_path / "none.db", bootstrap=False).refused(RECOVER) == Code.INVALID

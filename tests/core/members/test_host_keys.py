@@ -21,8 +21,9 @@ def ed25519(seed: int) -> str:
 
 
 def ecdsa(seed: int) -> str:
-    blob = b"".join(struct.pack(">I", len(f)) + f for f in (
-        b"ecdsa-sha2-nistp256", b"nistp256", b"\4" + bytes([seed]) * 64))
+    blob = b"".join(
+        struct.pack(">I", len(f)) + f for f in (b"ecdsa-sha2-nistp256", b"nistp256", b"\4" + bytes([seed]) * 64)
+    )
     return f"ecdsa-sha2-nistp256 {base64.b64encode(blob).decode()}"
 
 
@@ -79,15 +80,22 @@ def test_rotated_keys_become_current_only_after_the_overlap(world: World) -> Non
     assert keys(world)[ed25519(3)] == "current", "without an overlap at once"
 
 
-@pytest.mark.parametrize("command", [
-    c.HostKeyChange(ADD, (ed25519(2),), 0, 7, "", b"s"), c.HostKeyChange(ADD, (ed25519(2),), 0, 0, "other", b"s"),
-    c.HostKeyChange(ADD, (ed25519(2),), 0, 0, "", b""), c.HostKeyChange(ADD, (), 0, 0, "", b"s"),
-    c.HostKeyChange(ADD, ("sk-ssh-ed25519@openssh.com AAAA",), 0, 0, "", b"s"),
-    c.HostKeyChange(ROTATE, (ed25519(2), ed25519(3)), 5, 0, "", b"s"),
-    c.HostKeyChange(ROTATE, (ed25519(2),), 400 * DAY_MS, 0, "", b"s"),
-    c.HostKeyChange(ROTATE, (ed25519(2),), -1, 0, "", b"s"),
-    c.HostKeyChange("else", (FIRST,), 0, 0, "", b"s"), c.HostKeyChange(REMOVE, (ed25519(2),), 0, 0, "", b"s"),
-    c.HostKeyChange(REMOVE, (FIRST,), 0, 0, "", b"s")])
+@pytest.mark.parametrize(
+    "command",
+    [
+        c.HostKeyChange(ADD, (ed25519(2),), 0, 7, "", b"s"),
+        c.HostKeyChange(ADD, (ed25519(2),), 0, 0, "other", b"s"),
+        c.HostKeyChange(ADD, (ed25519(2),), 0, 0, "", b""),
+        c.HostKeyChange(ADD, (), 0, 0, "", b"s"),
+        c.HostKeyChange(ADD, ("sk-ssh-ed25519@openssh.com AAAA",), 0, 0, "", b"s"),
+        c.HostKeyChange(ROTATE, (ed25519(2), ed25519(3)), 5, 0, "", b"s"),
+        c.HostKeyChange(ROTATE, (ed25519(2),), 400 * DAY_MS, 0, "", b"s"),
+        c.HostKeyChange(ROTATE, (ed25519(2),), -1, 0, "", b"s"),
+        c.HostKeyChange("else", (FIRST,), 0, 0, "", b"s"),
+        c.HostKeyChange(REMOVE, (ed25519(2),), 0, 0, "", b"s"),
+        c.HostKeyChange(REMOVE, (FIRST,), 0, 0, "", b"s"),
+    ],
+)
 def test_invalid_or_stale_host_key_changes_are_refused(world: World, command: c.HostKeyChange) -> None:
     """Also what was sealed before another change, or with another cluster key; and the last key is never removed."""
     assert world.refused(command) in (Code.CONFLICT, Code.INVALID, Code.NOT_FOUND)

@@ -56,8 +56,11 @@ def test_a_delayed_join_request_does_not_unlist_the_certificate_of_a_later_attem
     world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
     for digit in "45678":  # the host uses the certificate of the last request but one
         world.now_ms += 1
-        world.ok(c.MemberAdmit(TOKEN, "host key", replace(NEW, fingerprint=digit * 64), 5,
-                               supports=world.machine.settings.level))
+        world.ok(
+            c.MemberAdmit(
+                TOKEN, "host key", replace(NEW, fingerprint=digit * 64), 5, supports=world.machine.settings.level
+            )
+        )
     assert {f[0] for f, member in world.machine.certificates.listed().items() if member == NEW.id} == set("678")
 
 
@@ -88,16 +91,27 @@ def test_expired_unknown_and_malformed_tokens_admit_nobody(world: World) -> None
     world.now_ms += 1000
     assert world.refused(c.MemberAdmit(TOKEN, "k", NEW, 5)) == Code.PERMISSION
     assert world.refused(c.MemberAdmit("cd" * 32, "k", NEW, 5)) == Code.PERMISSION
-    for bad in (c.TokenCreate(TOKEN, "draining", 1), c.TokenCreate(TOKEN, "active", 0),
-                c.TokenCreate(TOKEN, "active", MAX_TTL_MS + 1), c.TokenCreate("short", "active", 1)):
+    for bad in (
+        c.TokenCreate(TOKEN, "draining", 1),
+        c.TokenCreate(TOKEN, "active", 0),
+        c.TokenCreate(TOKEN, "active", MAX_TTL_MS + 1),
+        c.TokenCreate("short", "active", 1),
+    ):
         assert world.refused(bad) == Code.INVALID
 
 
 def test_names_and_hosts_are_checked_before_a_token_is_used(world: World) -> None:
     world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
     assert world.refused(c.MemberAdmit(TOKEN, "k", replace(NEW, name="n2"), 5)) == Code.EXISTS
-    for bad in (replace(NEW, name=""), replace(NEW, name="a/b"), replace(NEW, host=""), replace(NEW, host="a b"),
-                replace(NEW, peer_port=70000), replace(NEW, weight=-1), replace(NEW, id="")):
+    for bad in (
+        replace(NEW, name=""),
+        replace(NEW, name="a/b"),
+        replace(NEW, host=""),
+        replace(NEW, host="a b"),
+        replace(NEW, peer_port=70000),
+        replace(NEW, weight=-1),
+        replace(NEW, id=""),
+    ):
         assert world.refused(c.MemberAdmit(TOKEN, "k", bad, 5)) == Code.INVALID
     world.ok(c.MemberAdmit(TOKEN, "k", NEW, 5))
 
@@ -137,7 +151,11 @@ def test_a_member_keeps_its_id_and_placement_when_its_address_changes(world: Wor
     world.ok(c.MemberSet("id-n1", host="pod-1.example", peer_port=9, gossip_port=8, sftp_port=7))
     member = world.machine.members.get("id-n1")
     assert member is not None and (member.host, member.peer_port, member.gossip_port, member.sftp_port) == (
-        "pod-1.example", 9, 8, 7)
+        "pod-1.example",
+        9,
+        8,
+        7,
+    )
     assert world.machine.settings.placement == before
     assert world.refused(c.MemberSet("id-n9", host="x")) == Code.NOT_FOUND
     assert world.refused(c.MemberSet("id-n1", host="a\nb")) == Code.INVALID

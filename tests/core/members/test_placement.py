@@ -17,11 +17,13 @@ pytestmark = pytest.mark.slow
 
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)
-member_lists = st.lists(st.builds(StorageMember, names, st.integers(1, 400)), min_size=1, max_size=8,
-                        unique_by=lambda m: m.id)
+member_lists = st.lists(
+    st.builds(StorageMember, names, st.integers(1, 400)), min_size=1, max_size=8, unique_by=lambda m: m.id
+)
 zone_names = st.sampled_from(["", "x", "y", "z"])
-zoned_lists = st.lists(st.builds(StorageMember, names, st.integers(0, 400), zone_names), min_size=1, max_size=9,
-                       unique_by=lambda m: m.id)
+zoned_lists = st.lists(
+    st.builds(StorageMember, names, st.integers(0, 400), zone_names), min_size=1, max_size=9, unique_by=lambda m: m.id
+)
 RELEASED = "fe676b91b26d968d135ca54fb4ed552a76218953bf8de45bdef23b821f70c2ba"
 """SHA-256 of what the first release answers to the questions of the test that uses it."""
 
@@ -54,7 +56,7 @@ def test_adding_a_member_does_not_reorder_the_others(chunk_id, members, weight):
 def test_a_higher_weight_never_lowers_the_rank_of_a_member(chunk_id, members, data):
     at = data.draw(st.integers(0, len(members) - 1))
     name, weight, _ = members[at]
-    heavier = [*members[:at], StorageMember(name, weight * 2), *members[at + 1:]]
+    heavier = [*members[:at], StorageMember(name, weight * 2), *members[at + 1 :]]
     assert ranking(chunk_id, heavier).index(name) <= ranking(chunk_id, members).index(name)
 
 
@@ -101,10 +103,13 @@ def test_the_ranking_is_the_same_in_another_process(_):
     """And this very answer stands for ever: chunks lie where it says."""
     members = [StorageMember("n1", 100), StorageMember("n2", 100), StorageMember("n3", 250)]
     here = [ranking(i, members) for i in many(6)]
-    code = ("from raftmft.core.members.placement import StorageMember, ranking\n"
-            f"print([ranking(n.to_bytes(32, 'little'), {members!r}) for n in range(6)])")
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True,
-                          env={"PYTHONHASHSEED": "7"}).stdout
+    code = (
+        "from raftmft.core.members.placement import StorageMember, ranking\n"
+        f"print([ranking(n.to_bytes(32, 'little'), {members!r}) for n in range(6)])"
+    )
+    said = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True, env={"PYTHONHASHSEED": "7"}
+    ).stdout
     assert said.strip() == repr(here)
 
 
@@ -126,7 +131,7 @@ def test_no_zone_has_a_second_copy_before_each_has_its_first(chunk_id, members, 
     copies, room = spread(owners(chunk_id, able, replicas), able), spread({m.id for m in able}, able)
     for zone, count in room.items():
         assert copies[zone] == count or copies[zone] >= max(copies.values()) - 1, f"{zone} has room for another"
-    assert owners(chunk_id, members, replicas)[:len(able)] == owners(chunk_id, able, replicas), "weight 0 comes last"
+    assert owners(chunk_id, members, replicas)[: len(able)] == owners(chunk_id, able, replicas), "weight 0 comes last"
 
 
 @given(chunk_ids, zoned_lists, st.integers(1, 9), st.integers(1, 400), zone_names)
@@ -157,8 +162,13 @@ def copies_of(members, replicas, count=10_000):
 
 
 def test_within_its_zone_each_member_has_its_share_by_weight():
-    members = [StorageMember("a1", 100, "a"), StorageMember("a2", 300, "a"), StorageMember("b1", 100, "b"),
-               StorageMember("b2", 100, "b"), StorageMember("c1", 10, "c")]
+    members = [
+        StorageMember("a1", 100, "a"),
+        StorageMember("a2", 300, "a"),
+        StorageMember("b1", 100, "b"),
+        StorageMember("b2", 100, "b"),
+        StorageMember("c1", 10, "c"),
+    ]
     share = copies_of(members, 3)
     assert share == pytest.approx({"a1": 0.25, "a2": 0.75, "b1": 0.5, "b2": 0.5, "c1": 1.0}, abs=0.02)
     # Fewer copies than zones: a zone has its share by the weight of all its members.
@@ -170,8 +180,10 @@ def test_two_zones_share_three_copies_evenly():
     assert copies_of(members, 3) == pytest.approx({m.id: 0.5 for m in members}, abs=0.02)
 
 
-@pytest.mark.parametrize(("weights", "zones"), [([100] * 5, [""] * 5), ([0] * 5, "vwxyz"), ([100] * 5, "xxxyy"),
-                                                ([1, 100, 400, 0, 100], [""] * 5)])
+@pytest.mark.parametrize(
+    ("weights", "zones"),
+    [([100] * 5, [""] * 5), ([0] * 5, "vwxyz"), ([100] * 5, "xxxyy"), ([1, 100, 400, 0, 100], [""] * 5)],
+)
 def test_a_member_knows_which_chunks_it_owns(weights, zones):
     members = list(map(StorageMember, ["a", "a~2", "b", "c", "d"], weights, zones))
     for replicas in (1, 3, 5):

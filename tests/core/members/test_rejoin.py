@@ -40,7 +40,13 @@ def test_a_rejoin_replaces_the_old_identity_in_one_entry(world: World) -> None:
     member = machine.members.get(NEW.id)
     assert member is not None and machine.members.get(OLD.id) is None and machine.sessions.get(session) is None
     assert (member.name, member.weight, member.zone, member.joined, member.host, member.sftp_port) == (
-        OLD.name, 250, "rack-1", 0, "10.0.0.9", 2223)
+        OLD.name,
+        250,
+        "rack-1",
+        0,
+        "10.0.0.9",
+        2223,
+    )
     assert {f for f, m in machine.certificates.listed().items() if m in (OLD.id, NEW.id)} == {NEW.fingerprint}
     assert not machine.settings.owes_rotation, "tokens and key exports stay good"
     late = world.apply(c.UserAdd("bob"), identity=c.CommandId(OLD.id, epoch, 1))

@@ -18,8 +18,10 @@ CUT = RemoteError(Step.TRANSFER, "connection reset")
 
 
 def lost(w):
-    return [(record.path.decode(), record.detail.partition(";")[0])
-            for record in w.machine.pulls.files(w.job.id, state="lost")]
+    return [
+        (record.path.decode(), record.detail.partition(";")[0])
+        for record in w.machine.pulls.files(w.job.id, state="lost")
+    ]
 
 
 @pytest.mark.parametrize("after", ["keep", "delete"])
@@ -170,8 +172,10 @@ def test_every_entry_is_counted_and_has_a_reason(w):
     w.edit(patterns="*.csv,!current")
     for name in ("a.csv", "b.txt", "sub/c.csv"):
         w.server.put(name)
-    w.server.others = [Entry(name, is_directory, 0, None, left_out="it is a link") for name, is_directory in (
-        (b"d.csv", False), (b"e.txt", False), (b"latest", True), (b"current", True))]
+    w.server.others = [
+        Entry(name, is_directory, 0, None, left_out="it is a link")
+        for name, is_directory in ((b"d.csv", False), (b"e.txt", False), (b"latest", True), (b"current", True))
+    ]
     for recursive, problems in ((False, ["out/d.csv"]), (True, ["out/d.csv", "out/latest"])):
         w.edit(recursive=recursive)
         w.apply(c.Mkdir(w.ann, (b"f", b"sub"), None))

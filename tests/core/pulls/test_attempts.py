@@ -98,9 +98,17 @@ def test_a_file_that_is_listed_but_never_readable_is_reported(w, server, error):
     assert w.poll().problems == [("out/a", f"the server keeps listing the file, but {error}")]
 
 
-@pytest.mark.parametrize(("dies_at", "next_content", "stored"), [
-    ("remove", None, 1), ("removed", None, 1), ("remove", b"another", 2), ("removed", b"another", 2),
-    (None, b"another", 2), (None, b"content", 2)])
+@pytest.mark.parametrize(
+    ("dies_at", "next_content", "stored"),
+    [
+        ("remove", None, 1),
+        ("removed", None, 1),
+        ("remove", b"another", 2),
+        ("removed", b"another", 2),
+        (None, b"another", 2),
+        (None, b"content", 2),
+    ],
+)
 def test_a_file_with_the_name_size_and_time_of_a_taken_one_is_not_lost(w, server, dies_at, next_content, stored):
     w.edit(after="delete")
     server.put("a")
@@ -256,8 +264,13 @@ def test_a_dry_run_explains_each_file_and_changes_nothing(w, server):
     server.calls, index = [], w.index
     plan = w.plan(6)
     assert [(file.action, file.path, file.target) for file in plan.files] == [
-        ("take", "out/new", "/f/new"), ("remove", "out/taken", ""), ("wait", "out/unmarked", ""),
-        ("problem", "out/a\\\\b", ""), ("skip", "out/exists", ""), ("ignore", "out/exists.ok", "")]
+        ("take", "out/new", "/f/new"),
+        ("remove", "out/taken", ""),
+        ("wait", "out/unmarked", ""),
+        ("problem", "out/a\\\\b", ""),
+        ("skip", "out/exists", ""),
+        ("ignore", "out/exists.ok", ""),
+    ]
     assert (plan.counts["ignore"], w.index, server.calls) == (2, index, [("list", b"out")])
 
 

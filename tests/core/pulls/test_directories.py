@@ -21,8 +21,11 @@ w = pytest.fixture(running)
 
 def connect(w, name, directory):
     before = w.machine.connections.get(name)
-    w.ok(c.ConnectionSet(name, json.dumps({"url": f"sftp://u@BANK.example:22{directory}"}),
-                         version=before.version if before else 0))
+    w.ok(
+        c.ConnectionSet(
+            name, json.dumps({"url": f"sftp://u@BANK.example:22{directory}"}), version=before.version if before else 0
+        )
+    )
 
 
 def add_job(w, name, **changes):
@@ -56,8 +59,13 @@ def test_an_equivalent_source_path_fetches_no_file_again_and_still_removes_its_m
     w.server.put("a")
     w.server.put("a.ok")
     w.poll()
-    for connection, directory, source in (("bank", "", "/home/out"), ("bank", "", "/link"), ("new", "/home", "out"),
-                                          ("new", "/home/x/..//out/", ""), ("new", "/", "home/out")):
+    for connection, directory, source in (
+        ("bank", "", "/home/out"),
+        ("bank", "", "/link"),
+        ("new", "/home", "out"),
+        ("new", "/home/x/..//out/", ""),
+        ("new", "/", "home/out"),
+    ):
         connect(w, connection, directory)
         w.edit(connection=connection, source=source)
         assert w.plan().counts["done"] == w.poll().unchanged == w.server.count("fetch") == 1
@@ -73,8 +81,9 @@ def test_a_file_is_not_deleted_until_a_job_with_an_equivalent_path_has_fetched_i
     connect(w, "second", "")
     add_job(w, "elsewhere", source="/out")
     add_job(w, "excluding", exclude=("a",))
-    w.server.before = lambda operation, path: operation == "fetch" and (
-        add_job(w, "copy", connection="second", source=source), w.server.heal())
+    w.server.before = lambda operation, path: (
+        operation == "fetch" and (add_job(w, "copy", connection="second", source=source), w.server.heal())
+    )
     for delivery in (1, 2):
         w.server.put("a")
         assert (poll(w, "in").waiting, w.server.names()) == (1, ["a"])
@@ -88,8 +97,11 @@ def test_a_job_waits_only_for_existing_jobs_with_the_same_source_directory(w):
     w.edit(after="delete")
     connect(w, "second", "/elsewhere")
     add_job(w, "copy", connection="second")
-    for change, left in ((lambda: None, []), (lambda: connect(w, "second", "/home"), ["a"]),
-                         (lambda: w.ok(c.PullJobRemove("copy")), [])):
+    for change, left in (
+        (lambda: None, []),
+        (lambda: connect(w, "second", "/home"), ["a"]),
+        (lambda: w.ok(c.PullJobRemove("copy")), []),
+    ):
         w.server.put("a")
         change()
         w.poll()
@@ -98,8 +110,15 @@ def test_a_job_waits_only_for_existing_jobs_with_the_same_source_directory(w):
 
 def test_archived_files_are_not_fetched_again_through_any_equivalent_path(w):
     w.edit(recursive=True)
-    for number, given in enumerate(({"after": "move", "move_to": "out/1"}, {"move_to": "/link/2"},
-                                    {"move_to": "/home/out/3"}, {"after": "delete", "from": "/link"}), 1):
+    for number, given in enumerate(
+        (
+            {"after": "move", "move_to": "out/1"},
+            {"move_to": "/link/2"},
+            {"move_to": "/home/out/3"},
+            {"after": "delete", "from": "/link"},
+        ),
+        1,
+    ):
         w.ok(c.PullJobSet("in", w.job.version, changed(w.job.settings, given, RELEASE_0_5).encode()))
         w.server.put(f"file{number}")
         assert (w.poll().listed, w.poll().listed) == (1, 0)

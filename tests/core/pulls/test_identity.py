@@ -129,7 +129,11 @@ def test_the_actions_of_a_rule_get_the_name_that_the_partner_used(w):
     for day in range(2):
         w.server.put("orders.csv", b"%d" % day, mtime=day)
         w.poll()
-    values = [placeholder_values(w.machine, "r", json.loads(facts))
-              for facts, in w.machine.pulls.rows("SELECT facts FROM events ORDER BY id")]
+    values = [
+        placeholder_values(w.machine, "r", json.loads(facts))
+        for (facts,) in w.machine.pulls.rows("SELECT facts FROM events ORDER BY id")
+    ]
     assert [(one["name"], one["sent_name"]) for one in values] == [
-        ("orders.csv", "orders.csv"), ("orders (2).csv", "orders.csv")]
+        ("orders.csv", "orders.csv"),
+        ("orders (2).csv", "orders.csv"),
+    ]

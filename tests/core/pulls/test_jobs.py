@@ -55,8 +55,13 @@ def test_a_reassigned_run_refuses_its_former_member_and_resumes_on_the_new_one(w
     w.connect()
     stale, upload = w.attempt_now, w.ok(w.creating(A))["upload"]
     w.checkpoint(w.session, upload, 4)
-    late = [w.publishing(A, upload), w.putting(B), c.PullEnd(*stale), c.PullLogin(*stale, "x"),
-            c.PullMark(*stale, Mark.REMOVED, ())]
+    late = [
+        w.publishing(A, upload),
+        w.putting(B),
+        c.PullEnd(*stale),
+        c.PullLogin(*stale, "x"),
+        c.PullMark(*stale, Mark.REMOVED, ()),
+    ]
     w.ok(c.PullAssign(*stale, "id-n2"))
     assert [w.refused(command) for command in late] == [Code.NO_SESSION] * 2 + [Code.CONFLICT] * 3
 
@@ -337,14 +342,24 @@ def test_a_job_needs_its_connection(w):
     assert [one.name for one in w.machine.connections.references("bank")] == ["in"]
 
 
-@pytest.mark.parametrize(("field", "changes"), [
-    ("source", {"source": "a/../b"}), ("target", {"target": "a\\b"}), ("source", {"source": "a\r\nDELE b"}),
-    ("patterns", {"patterns": "a/*.csv"}), ("marker", {"marker": "{{name}}"}), ("marker", {"marker": "{{nam}}.ok"}),
-    ("move_to", {"after": "move"}), ("move_to", {"move_to": "done"}),
-    ("move_to", {"after": "move", "move_to": "./out/"}),
-    ("move_to", {"after": "move", "move_to": "/home/u/out/done", "recursive": True}),
-    ("move_to", {"after": "move", "source": "a/b", "move_to": "a", "recursive": True}),
-    ("after", {"after": "burn"}), ("stable_for_s", {"stable_for_s": -1})])
+@pytest.mark.parametrize(
+    ("field", "changes"),
+    [
+        ("source", {"source": "a/../b"}),
+        ("target", {"target": "a\\b"}),
+        ("source", {"source": "a\r\nDELE b"}),
+        ("patterns", {"patterns": "a/*.csv"}),
+        ("marker", {"marker": "{{name}}"}),
+        ("marker", {"marker": "{{nam}}.ok"}),
+        ("move_to", {"after": "move"}),
+        ("move_to", {"move_to": "done"}),
+        ("move_to", {"after": "move", "move_to": "./out/"}),
+        ("move_to", {"after": "move", "move_to": "/home/u/out/done", "recursive": True}),
+        ("move_to", {"after": "move", "source": "a/b", "move_to": "a", "recursive": True}),
+        ("after", {"after": "burn"}),
+        ("stable_for_s", {"stable_for_s": -1}),
+    ],
+)
 def test_bad_settings_name_their_field(field, changes):
     with pytest.raises(InvalidSetting) as caught:
         replace(SETTINGS, **changes).check(RELEASE_0_4)
@@ -361,7 +376,8 @@ def test_the_timeline_and_the_receipt_name_the_job_the_connection_and_the_remote
     for transfer, file in zip(w.transfers(), (A, B, refused), strict=True):
         remote_path = file.path.decode()
         assert f"Fetched from {remote_path} on the connection bank by the job in" in [
-            step.text for step in w.timeline(transfer).steps]
+            step.text for step in w.timeline(transfer).steps
+        ]
         assert (transfer.protocol, origin_of(w.machine.audit, transfer)) == ("pull", ("in", "bank", remote_path))
 
 

@@ -17,9 +17,11 @@ HISTORICAL = columns("""
     removed_senders name profile; reported_bans failed; misses text resolution; expectation_progress too_small;
     held uploader; pull_files detail target; pull_runs report; destinations files subjects; login_refusals typed""")
 """These record what was true at the time."""
-NEVER_A_USER = set("""
+NEVER_A_USER = set(
+    """
     actor added_by address digest email emails error fingerprint hash host issuer key kind member method mode network
-    password_hash plan protocol reason role rule state ticket token_hash""".split())
+    password_hash plan protocol reason role rule state ticket token_hash""".split()
+)
 UNRELATED = columns("""
     admin_tokens name; admins name subject invitation; api_keys name secret_hash; arrivals name;
     as2_messages connection direction partner our_id their_id message_id mic name detail protection;
@@ -43,8 +45,14 @@ UNRELATED = columns("""
 
 
 def test_no_column_can_store_a_user_name_unnoticed(w):
-    stored = {f"{table}.{column}" for table, column in w.machine.catalog.rows(
-        "SELECT t.name, c.name FROM sqlite_master t, pragma_table_info(t.name) c WHERE t.type = 'table' AND "
-        "c.type IN ('TEXT', '')") if column not in NEVER_A_USER}
+    stored = {
+        f"{table}.{column}"
+        for table, column in w.machine.catalog.rows(
+            "SELECT t.name, c.name FROM sqlite_master t, pragma_table_info(t.name) c WHERE t.type = 'table' AND "
+            "c.type IN ('TEXT', '')"
+        )
+        if column not in NEVER_A_USER
+    }
     assert stored == TRANSLATED | HISTORICAL | UNRELATED, (
-        "if a new column can contain a user name or a location, translate it in core/renaming/; then list it here")
+        "if a new column can contain a user name or a location, translate it in core/renaming/; then list it here"
+    )

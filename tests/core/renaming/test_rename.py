@@ -68,13 +68,16 @@ def trash(w, session):
 
 def columns_naming_ann(w):
     rows = w.machine.catalog.rows
-    return {f"{table}.{column}" for table in w.machine.tables
-            for column, in rows("SELECT name FROM pragma_table_info(?)", table)
-            for value, in rows(f'SELECT "{column}" FROM {table}')
-            if re.search(r"(?<![a-z])ann(?![a-z])", OF_THE_PAST.sub("", str(value)))}
+    return {
+        f"{table}.{column}"
+        for table in w.machine.tables
+        for (column,) in rows("SELECT name FROM pragma_table_info(?)", table)
+        for (value,) in rows(f'SELECT "{column}" FROM {table}')
+        if re.search(r"(?<![a-z])ann(?![a-z])", OF_THE_PAST.sub("", str(value)))
+    }
 
 
-@pytest.mark.parametrize("new", ["zoe", "Ann", "o'neil & \"söhne\""])
+@pytest.mark.parametrize("new", ["zoe", "Ann", 'o\'neil & "söhne"'])
 def test_only_the_name_history_keeps_the_old_name(w, new):
     for tree in ("/ann", "/:t"):
         w.policy(tree, trash_s=86_400, versions=2)
@@ -147,7 +150,8 @@ def test_a_large_trash_follows_in_steps_while_the_old_name_is_reserved(w):
     w.machine.renaming.leftovers.rows_at_once = 2
     w.ok(renaming(w))
     assert {w.code(one) for one in (change("add user ann"), c.UserAdd("ann"), renaming(w, "bob", "ann"))} == {
-        Code.CONFLICT}
+        Code.CONFLICT
+    }
     w.ok(c.NoOp())  # the sweep needs no node
     assert trash(w, successor(w)) == [] and len(trash(w, w.login("zoe"))) == 9
 
@@ -252,17 +256,32 @@ def test_a_refused_rename_changes_nothing(w, monkeypatch):
     assert w.refused(renaming(w)) == Code.LIMIT
 
 
-@pytest.mark.parametrize(("selection", "is_refused"), [
-    ({"path": OWN}, False), ({"path": "in"}, False), ({"path": "partners/ann"}, True), ({"exclude": ["z*"]}, True),
-    ({"exclude": ["/partners/zoe/raw"]}, True), ({"exclude": ["z*"], "folders": ["f"]}, False)])
+@pytest.mark.parametrize(
+    ("selection", "is_refused"),
+    [
+        ({"path": OWN}, False),
+        ({"path": "in"}, False),
+        ({"path": "partners/ann"}, True),
+        ({"exclude": ["z*"]}, True),
+        ({"exclude": ["/partners/zoe/raw"]}, True),
+        ({"exclude": ["z*"], "folders": ["f"]}, False),
+    ],
+)
 def test_the_preview_refuses_to_take_a_directory_out_of_inspection(w, selection, is_refused):
     inspections.rule(w, **selection)
     assert ("no longer inspect" in preview(w).refusal) == is_refused
 
 
-@pytest.mark.parametrize(("spec", "warning"), [
-    ({"names": "ANN_*.csv"}, "pattern"), ({"exclude": ["a*"]}, "other files"), ({"users": ["zoe"]}, "already names"),
-    ({"actions": does("copy to=/:g/{{user}}/")}, "Placeholders"), ({"actions": does("push to=/ann/")}, "contains")])
+@pytest.mark.parametrize(
+    ("spec", "warning"),
+    [
+        ({"names": "ANN_*.csv"}, "pattern"),
+        ({"exclude": ["a*"]}, "other files"),
+        ({"users": ["zoe"]}, "already names"),
+        ({"actions": does("copy to=/:g/{{user}}/")}, "Placeholders"),
+        ({"actions": does("push to=/ann/")}, "contains"),
+    ],
+)
 def test_the_preview_names_the_rules_that_will_behave_differently(w, spec, warning):
     w.rule("follows", users=["ann"], names="annual*", actions=does("copy to=/ann/in/"))
     w.rule(**spec)

@@ -49,8 +49,15 @@ def test_present_and_future_trees_get_their_own_period_or_the_longest_default(w)
     assert periods(w) == {"/ann": 30, "/bob": 5, "/cy": 20, "/di": 20, "/ed": 30, "/:f": 20, "/:g": 20, "/:h": 20}
 
 
-@pytest.mark.parametrize("ending", [change("set group kept", trash_s=0), change("set group kept", trash_s=60),
-                                    change("leave user ann", group="kept"), change("remove group kept")])
+@pytest.mark.parametrize(
+    "ending",
+    [
+        change("set group kept", trash_s=0),
+        change("set group kept", trash_s=60),
+        change("leave user ann", group="kept"),
+        change("remove group kept"),
+    ],
+)
 def test_trash_keeps_its_period_when_the_default_ends_and_later_trash_gets_the_new_one(w, ending):
     w.do("add group kept", trash_s=HOUR)
     w.do("join user ann", group="kept")

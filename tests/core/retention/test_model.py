@@ -1,5 +1,4 @@
-"""Random operations in one folder, beside docs/recovery/retention.md as a small model. A content is known by its size.
-"""
+"""Random operations in one folder, beside docs/recovery/retention.md as a small model. A content is known by its size."""
 
 import random
 from contextlib import closing
@@ -55,7 +54,7 @@ class Model:
     def place(self, name, file, adopts=True):
         taken = [one for one in self.trash if adopts and one.name == name]
         latest = sorted(file.versions + taken, reverse=True)
-        self.trash = [one for one in self.trash if one not in taken] + latest[self.most:]
+        self.trash = [one for one in self.trash if one not in taken] + latest[self.most :]
         self.files[name] = File(file.size, file.born, latest[: self.most])
 
     def kept(self, name):
@@ -84,8 +83,9 @@ def play(w, model, dice, size):
         model.place(name, File(size, model.now, model.displace(name) if is_there else []), not is_there)
     elif verb == "remove" and does(c.Remove(w.ann, path(f"f/{name}")), is_there and is_free):
         model.remove(name)
-    elif verb == "rename" and does(w.rename(f"f/{other}", f"f/{name}"),
-                                   is_free and other in model.files and model.is_free(other)):
+    elif verb == "rename" and does(
+        w.rename(f"f/{other}", f"f/{name}"), is_free and other in model.files and model.is_free(other)
+    ):
         model.remove(name)
         model.place(name, model.files.pop(other))
     elif verb == "restore" and does(r.FileRestore(f"/:f/{name}", overwrite=True), is_free and model.kept(name)):

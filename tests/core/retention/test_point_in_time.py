@@ -43,8 +43,10 @@ def snapshot(w, where="/:f"):
     while todo:
         above, parent = todo.pop()
         for name, inode, kind, mode, *rest in w.machine._db.execute(
-                "SELECT name, id, i.kind, mode, mtime, size, ids, target FROM dentries JOIN inodes i ON id = inode "
-                "WHERE parent = ?", (parent,)).fetchall():
+            "SELECT name, id, i.kind, mode, mtime, size, ids, target FROM dentries JOIN inodes i ON id = inode "
+            "WHERE parent = ?",
+            (parent,),
+        ).fetchall():
             found[(*above, name)] = (kind, mode) if kind == DIRECTORY else (kind, mode, *rest)
             todo.append(((*above, name), inode))
     return found
@@ -90,9 +92,17 @@ def act(w, rng):
     elif verb == "t":
         w.wait(rng.choice([1, 1, 1500]))
     elif verb != "p":
-        w.apply({"m": c.Mkdir(w.ann, one), "r": c.Rename(w.ann, one, other, True), "x": c.Remove(w.ann, one),
-                 "d": c.Rmdir(w.ann, one), "l": c.Symlink(w.ann, one, b"d"), "h": c.Link(w.ann, one, other),
-                 "s": c.SetStat(w.ann, one, c.Attrs(mode=rng.randrange(512), atime=1, mtime=rng.randrange(9)))}[verb])
+        w.apply(
+            {
+                "m": c.Mkdir(w.ann, one),
+                "r": c.Rename(w.ann, one, other, True),
+                "x": c.Remove(w.ann, one),
+                "d": c.Rmdir(w.ann, one),
+                "l": c.Symlink(w.ann, one, b"d"),
+                "h": c.Link(w.ann, one, other),
+                "s": c.SetStat(w.ann, one, c.Attrs(mode=rng.randrange(512), atime=1, mtime=rng.randrange(9))),
+            }[verb]
+        )
     w.now_ms += rng.choice([0, 1, 1000])
 
 
@@ -119,7 +129,8 @@ def test_random_changes_are_undone_and_the_plan_predicts_every_outcome(seed):
             assert Restore(w, time_ms).steps == []
         moments.append((moment(w), after))
     assert [w.stored("folder f")] == w.machine._db.execute(
-        "SELECT count(*), total(size) FROM inodes WHERE uid = ? AND kind = ?", (tree_of(w).uid, FILE)).fetchall()
+        "SELECT count(*), total(size) FROM inodes WHERE uid = ? AND kind = ?", (tree_of(w).uid, FILE)
+    ).fetchall()
     assert w.replayed().digest() == w.machine.digest()
 
 
@@ -167,7 +178,10 @@ def test_without_a_trash_newer_files_stay_and_nothing_is_destroyed_unless_that_i
     for name, size in (("g/a", 1), ("f/a", 2), ("f/d/new", 3)):
         r.put(r.ann, name, size)
     assert Restore(r, moment(r), is_from_backup=True).run() == {
-        "a": handlers.WOULD_BE_LOST, "d": "leave", "d/new": "leave"}
+        "a": handlers.WOULD_BE_LOST,
+        "d": "leave",
+        "d/new": "leave",
+    }
     restore = Restore(r, moment(r), is_from_backup=True, overwrite=True, delete_newer=True)
     put, remove, _ = restore.commands()
     assert restore.plan.totals()["permanent"] == 2
@@ -192,8 +206,12 @@ def test_protected_and_busy_files_are_reported_and_can_be_restored_elsewhere(r):
     assert not any(r.apply(command).ok for command in earlier)
     r.put(r.ann, "g/free", 7)
     r.put(r.ann, "g/other", 7)
-    assert Restore(r, then, to="/:g").run() == {"held": "create", "busy": "create", "d": "create",
-                                                "free": planner.EXISTS}
+    assert Restore(r, then, to="/:g").run() == {
+        "held": "create",
+        "busy": "create",
+        "d": "create",
+        "free": planner.EXISTS,
+    }
     r.policy(write_once_s=DAY)
     assert Restore(r, moment(r), "/:g/other", to="/:f/free", overwrite=True).run() == {"": planner.WRITE_ONCE}
 
@@ -235,9 +253,15 @@ def test_a_restored_file_is_inspected_unless_it_passed_before_and_triggers_no_ru
     assert Restore(r, then).run() == {"a": "create"} and not r.events()
 
 
-@pytest.mark.parametrize(("where", "options", "code"), [
-    ("/:f/typo", {}, Code.NOT_FOUND), ("/:f/d", {"is_recursive": False}, Code.IS_A_DIRECTORY),
-    ("/:f/d/a", {}, Code.NOT_A_DIRECTORY), ("/:f/d/a", {"to": "/:f/e", "overwrite": True}, Code.IS_A_DIRECTORY)])
+@pytest.mark.parametrize(
+    ("where", "options", "code"),
+    [
+        ("/:f/typo", {}, Code.NOT_FOUND),
+        ("/:f/d", {"is_recursive": False}, Code.IS_A_DIRECTORY),
+        ("/:f/d/a", {}, Code.NOT_A_DIRECTORY),
+        ("/:f/d/a", {"to": "/:f/e", "overwrite": True}, Code.IS_A_DIRECTORY),
+    ],
+)
 def test_a_request_that_is_probably_a_mistake_is_refused_and_no_link_is_followed(r, where, options, code):
     r.policy(trash_s=DAY)
     r.put(r.ann, "f/d/a", 1)

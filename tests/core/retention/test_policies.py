@@ -24,7 +24,8 @@ pytestmark = pytest.mark.slow
 
 YEAR_MS = 365 * 86_400_000
 protections = pytest.mark.parametrize(
-    "protection", [r.RetentionSet("/:f", write_once_s=9 * HOUR), r.HoldAdd("h", "/:f/d")], ids=["once", "hold"])
+    "protection", [r.RetentionSet("/:f", write_once_s=9 * HOUR), r.HoldAdd("h", "/:f/d")], ids=["once", "hold"]
+)
 
 
 @pytest.fixture(scope="module")
@@ -51,11 +52,20 @@ def test_a_protected_file_cannot_be_changed_or_removed(w, protection):
     x = path("f/d/x")
     for _ in ("before the first step", "and after it"):
         for command in (
-                c.BeginUpload(w.ann, x, truncate=True), c.BeginUpload(w.ann, x, append=True), c.Remove(w.ann, x),
-                c.Publish(w.ann, early, content(1), w.placement), c.BeginUpload(w.ann, path("f/twin")),
-                w.rename("y", "f/d/x"), w.rename("f/d/x", "g/x"), w.rename("f/d/x", "f/d/z"), w.rename("f/d", "f/e"),
-                c.Link(w.ann, x, path("f/l")), c.SetStat(w.ann, x, c.Attrs(mode=0)),
-                change("remove folder f", force=True), r.FileRestore("/ann/y", to="/:f/d/x", overwrite=True)):
+            c.BeginUpload(w.ann, x, truncate=True),
+            c.BeginUpload(w.ann, x, append=True),
+            c.Remove(w.ann, x),
+            c.Publish(w.ann, early, content(1), w.placement),
+            c.BeginUpload(w.ann, path("f/twin")),
+            w.rename("y", "f/d/x"),
+            w.rename("f/d/x", "g/x"),
+            w.rename("f/d/x", "f/d/z"),
+            w.rename("f/d", "f/e"),
+            c.Link(w.ann, x, path("f/l")),
+            c.SetStat(w.ann, x, c.Attrs(mode=0)),
+            change("remove folder f", force=True),
+            r.FileRestore("/ann/y", to="/:f/d/x", overwrite=True),
+        ):
             w.denied(command)
         w.settle()
 
@@ -70,8 +80,12 @@ def test_rules_cannot_change_a_protected_file_even_if_they_created_it(w, protect
     (first,), (second,) = w.machine.catalog.rows(events)
     w.ok(EventFile(first, 0, "copy", "/:f/d/x"))
     (of_copy,) = w.machine.catalog.rows(events)[-1]
-    for command in (EventFile(of_copy, 0, "delete"), EventFile(of_copy, 0, "move", "/:g/x"),
-                    EventFile(second, 0, "copy", "/:f/d/x", True), EventFile(second, 0, "move", "/:f/d/x", True)):
+    for command in (
+        EventFile(of_copy, 0, "delete"),
+        EventFile(of_copy, 0, "move", "/:g/x"),
+        EventFile(second, 0, "copy", "/:f/d/x", True),
+        EventFile(second, 0, "move", "/:f/d/x", True),
+    ):
         w.denied(command)
 
 

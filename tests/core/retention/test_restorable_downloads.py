@@ -38,8 +38,10 @@ def test_a_rule_without_the_setting_keeps_files_for_seven_days(r, name, tree):
     assert r.stat(name, "ann")["size"] == 10
 
 
-@pytest.mark.parametrize(("terms", "hours"), [
-    ({}, 2), ({"trash_s": HOUR}, 2), ({"trash_s": 3 * HOUR}, 3), ({"trash_s": 3 * HOUR, "max_kept_bytes": 1}, 2)])
+@pytest.mark.parametrize(
+    ("terms", "hours"),
+    [({}, 2), ({"trash_s": HOUR}, 2), ({"trash_s": 3 * HOUR}, 3), ({"trash_s": 3 * HOUR, "max_kept_bytes": 1}, 2)],
+)
 @pytest.mark.parametrize("is_set_first", [True, False])
 def test_the_longer_of_the_rules_period_and_the_policys_applies(r, terms, hours, is_set_first):
     r.rule(on=["download"], restorable="2h")

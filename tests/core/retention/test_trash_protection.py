@@ -20,8 +20,10 @@ DAY = 24 * HOUR
 
 
 def trash(w, where="/:f"):
-    return sorted((row["path"], row["size"])
-                  for row in w.machine.retention.trash_store.kept(where, trash=True, after=0, limit=10_000))
+    return sorted(
+        (row["path"], row["size"])
+        for row in w.machine.retention.trash_store.kept(where, trash=True, after=0, limit=10_000)
+    )
 
 
 def discard(w, session, name, size, times=1):
@@ -82,7 +84,10 @@ def test_one_version_can_be_kept_in_several_trees_and_several_times(r):
         r.ok(r.rename(source, target))
     r.ok(c.Remove(r.ann, path("f/b")))
     assert [r.ok(rc.FileRestore(where))["version"] for where in ("/:f/a", "/:g/a", "/:f/b")] == [
-        version, FIRST_SYNTHETIC_VERSION, FIRST_SYNTHETIC_VERSION + 1]
+        version,
+        FIRST_SYNTHETIC_VERSION,
+        FIRST_SYNTHETIC_VERSION + 1,
+    ]
 
 
 # --- floods ----------------------------------------------------------------------------------------------------------
@@ -147,7 +152,7 @@ def test_a_trash_filled_by_one_user_makes_space_for_other_users(r):
 def test_an_eviction_that_was_chosen_earlier_purges_nothing_once_the_limit_is_raised_or_a_hold_is_placed(full):
     discard(full, full.ann, "f/junk", 700)
     policy = full.machine.retention.policies.all()[0]
-    versions = tuple(version for version, in full.machine._db.execute("SELECT version FROM kept"))
+    versions = tuple(version for (version,) in full.machine._db.execute("SELECT version FROM kept"))
     full.ok(rc.RetentionSet("/:f", max_kept_bytes=2000))
     full.ok(TrashEvict(policy.tree, versions))
     full.ok(rc.HoldAdd("case", "/:f"))
@@ -214,9 +219,19 @@ def test_a_folder_with_restorable_files_is_removed_only_by_force(monkeypatch, r)
     assert not r.machine.retention.is_in_use() and r.code(rc.FileRestore("/:f/a")) == Code.NOT_FOUND
 
 
-@pytest.mark.parametrize("terms", [
-    {"expire_s": HOUR}, {"expire_s": 10 * HOUR}, {"expire_s": HOUR, "archive": "/:g"}, {"trash_s": HOUR},
-    {"versions": 1, "trash_s": HOUR}, {"max_kept_bytes": 25}, OFF], ids=str)
+@pytest.mark.parametrize(
+    "terms",
+    [
+        {"expire_s": HOUR},
+        {"expire_s": 10 * HOUR},
+        {"expire_s": HOUR, "archive": "/:g"},
+        {"trash_s": HOUR},
+        {"versions": 1, "trash_s": HOUR},
+        {"max_kept_bytes": 25},
+        OFF,
+    ],
+    ids=str,
+)
 @pytest.mark.parametrize("is_held", [False, True])
 def test_the_forecast_matches_the_effect_of_the_policy(r, terms, is_held):
     r.policy(versions=3, trash_s=DAY)
@@ -231,7 +246,9 @@ def test_the_forecast_matches_the_effect_of_the_policy(r, terms, is_held):
     r.policy(**terms)
     purged = [one["size"] for one in r.machine.audit.query(kind="retention") if one["outcome"].startswith("purged")]
     assert (expected.expiring_files, expected.expiring_bytes) == (
-        files - r.stored("folder f")[0], size - r.stored("folder f")[1])
+        files - r.stored("folder f")[0],
+        size - r.stored("folder f")[1],
+    )
     assert (expected.purged_files, expected.purged_bytes) == (len(purged), sum(purged))
 
 

@@ -153,7 +153,9 @@ def test_a_key_added_again_keeps_only_the_restrictions_set_by_an_administrator(w
     for seed in (1, 2):
         w.ok(c.OwnKeyAdd(w.https(), key_line(seed)))
     assert {key.fingerprint: key.sources for key in w.machine.users.keys("ann")} == {
-        parse_key_line(key_line(1))[1]: ("192.0.2.0/24",), parse_key_line(key_line(2))[1]: ()}
+        parse_key_line(key_line(1))[1]: ("192.0.2.0/24",),
+        parse_key_line(key_line(2))[1]: (),
+    }
 
 
 def test_many_sessions_end_in_steps_and_can_do_nothing_meanwhile(w):

@@ -80,8 +80,13 @@ def test_only_the_sender_changes_an_open_batch(r):
     r.rule(**MARKED)
     send(r, "a b c e g")
     send(r, "a", 3)
-    for command in (r.move("f/b", "f/b2"), c.Remove(r.ann, path("f/c")), c.Remove(r.bob, path("f/e")),
-                    r.move("f/g", "f/d/g"), c.Remove(r.ann, path("f/d/g"))):
+    for command in (
+        r.move("f/b", "f/b2"),
+        c.Remove(r.ann, path("f/c")),
+        c.Remove(r.bob, path("f/e")),
+        r.move("f/g", "f/d/g"),
+        c.Remove(r.ann, path("f/d/g")),
+    ):
         r.ok(command)
     send(r, "e x.done", 4)
     r.ok(c.Remove(r.ann, path("f/a")))
@@ -224,8 +229,10 @@ def test_only_a_batch_that_waits_too_long_for_its_marker_needs_attention(r):
     r.rule("daily", batch_schedule="daily")
     send(r, "a")
     assert not any(one.by_rule for one in r.machine.backlog.delayed(3, r.now_ms + HOUR_MS))
-    assert [[entry.count for entry in batches.overdue(r.machine, r.now_ms + hours * HOUR_MS)]
-            for hours in (3, 5)] == [[], [1]]
+    assert [[entry.count for entry in batches.overdue(r.machine, r.now_ms + hours * HOUR_MS)] for hours in (3, 5)] == [
+        [],
+        [1],
+    ]
 
 
 def test_the_batches_of_a_sender_run_in_order_across_directories(r):
@@ -248,10 +255,22 @@ def test_a_new_user_does_not_continue_the_batch_of_a_removed_one(r):
     assert look(r) == ["a", "b: the marker *.done"]
 
 
-@pytest.mark.parametrize(("lines", "turns", "blocks"), [
-    ("push", 0, False), ("push", 1, True), ("push", 2, True), ("push,webhook", 3, False), ("push,delete", 4, False),
-    ("decrypt,push", 1, False), ("command,push", 1, False), ("command,delete", 1, True), ("move to=out/", 1, True),
-    ("decrypt to=out/,move to=old/", 1, False), ("decrypt to=out/,move to=out/", 1, True)])
+@pytest.mark.parametrize(
+    ("lines", "turns", "blocks"),
+    [
+        ("push", 0, False),
+        ("push", 1, True),
+        ("push", 2, True),
+        ("push,webhook", 3, False),
+        ("push,delete", 4, False),
+        ("decrypt,push", 1, False),
+        ("command,push", 1, False),
+        ("command,delete", 1, True),
+        ("move to=out/", 1, True),
+        ("decrypt to=out/,move to=old/", 1, False),
+        ("decrypt to=out/,move to=out/", 1, True),
+    ],
+)
 def test_a_failed_batch_blocks_only_if_a_later_marker_would_announce_its_files(r, lines, turns, blocks):
     r.rule(**MARKED, actions=[{"line": line} for line in lines.split(",")])
     send(r, "a b x.done c x.done")
@@ -298,23 +317,28 @@ def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, d
     send(r, "b")
     assert r.ok(c.ClusterResume(drop_events=drops))["dropped"] == drops
     send(r, "x.done")
-    assert look(r) == ["a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after "
-                       "the backup", *["old x.done"] * (not drops)]
+    assert look(r) == [
+        "a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after the backup",
+        *["old x.done"] * (not drops),
+    ]
     assert "(20 B)" in str(event_drop(StateView(r.machine._db), 1, None, False).document())
     r.ok(c.BatchClose(1))
     assert look(r)[0] == "a b x.done"
 
 
-@pytest.mark.parametrize(("meanwhile", "later", "is_whole"), [
-    ("", "x.done", False), ("x.done", "", False), ("", "a x.done", True), ("a x.done", "", True)])
+@pytest.mark.parametrize(
+    ("meanwhile", "later", "is_whole"),
+    [("", "x.done", False), ("x.done", "", False), ("", "a x.done", True), ("a x.done", "", True)],
+)
 def test_an_upload_over_quota_is_missing_even_if_its_report_is_late(r, meanwhile, later, is_whole):
     r.rule(**MARKED, names="a")
     report = c.BatchesLack((("ann", "/f/a", r.index), ("ann", "/f/other", r.index)))
     send(r, meanwhile)
     r.ok(report)
     send(r, later)
-    assert look(r) == ["a x.done" if is_whole else
-                       "x.done: the batch is incomplete: a was refused for its size or a quota"]
+    assert look(r) == [
+        "a x.done" if is_whole else "x.done: the batch is incomplete: a was refused for its size or a quota"
+    ]
 
 
 def test_a_marker_is_not_delivered_while_its_file_is_in_a_failed_batch(r):
@@ -322,9 +346,11 @@ def test_a_marker_is_not_delivered_while_its_file_is_in_a_failed_batch(r):
     send(r, "a.xml b.xml a.done c.xml b.done c.done b.xml b.done d.xml d.done")
     look(r)
     end(r, 1, "bad")
-    assert look(r)[1:4] == ["c.xml b.done: the batch is incomplete: b.xml is in batch 1, which has failed",
-                            "c.done: the batch is incomplete: it has only a marker, and batch 2 before it has failed",
-                            "b.xml b.done"]
+    assert look(r)[1:4] == [
+        "c.xml b.done: the batch is incomplete: b.xml is in batch 1, which has failed",
+        "c.done: the batch is incomplete: it has only a marker, and batch 2 before it has failed",
+        "b.xml b.done",
+    ]
     end(r, 4)
     assert r.due() == [5], "without waiting for the leader's next round"
     end(r, 5)

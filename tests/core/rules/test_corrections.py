@@ -43,8 +43,13 @@ def deliver(w, number, verb="copy", target="/:g/a"):
 
 def claim_of(w, number, place=PLACE, **fields):
     event = w.machine.events.get(number)
-    return c.PushClaim(number, event.turn, event.member, place,
-                       **{"replaces": True, "is_sent": True, "temporary": f"{number}.part", **fields})
+    return c.PushClaim(
+        number,
+        event.turn,
+        event.member,
+        place,
+        **{"replaces": True, "is_sent": True, "temporary": f"{number}.part", **fields},
+    )
 
 
 def claim(w, number, place=PLACE, **fields):
@@ -73,7 +78,7 @@ def test_the_newest_arrival_wins_in_every_order(w, verb):
         for number in order:
             deliver(world, number, verb)
         assert world.sizes("g") == {"a": 3}
-        assert trash(world) == sorted(one for at, one in enumerate(order) if one < max(order[:at + 1]))
+        assert trash(world) == sorted(one for at, one in enumerate(order) if one < max(order[: at + 1]))
 
 
 def test_only_an_overwriting_delivery_is_skipped_after_the_newer_file_was_collected(w):
@@ -217,8 +222,10 @@ def batches(w, first, second, marker_size=0, actions=("push",)):
     return sorted(event.id for event in w.machine.events.page())
 
 
-@pytest.mark.parametrize(("names", "marker_size", "outcome"), [
-    ("ab", 0, "leftovers"), ("a", 0, "superseded"), ("a", 1, "superseded"), ("ab", 1, Code.INVALID)])
+@pytest.mark.parametrize(
+    ("names", "marker_size", "outcome"),
+    [("ab", 0, "leftovers"), ("a", 0, "superseded"), ("a", 1, "superseded"), ("ab", 1, Code.INVALID)],
+)
 def test_the_marker_of_an_overtaken_batch_is_sent_superseded_or_refused(w, names, marker_size, outcome):
     older, newer = batches(w, names, "a", marker_size)
     push(w, newer, b"a")
@@ -251,7 +258,7 @@ def test_the_rehearsal_of_a_plan_copies_no_records_of_events(w):
 
     def filled(db):
         tables = db.execute("SELECT t.name FROM sqlite_master t, pragma_table_info(t.name) c WHERE c.name = 'event'")
-        return {name for name, in tables.fetchall() if db.execute(f"SELECT 1 FROM {name}").fetchall()}
+        return {name for (name,) in tables.fetchall() if db.execute(f"SELECT 1 FROM {name}").fetchall()}
 
     assert filled(w.machine._db) >= {"deliveries", "superseded", "batches", "batch_names"}
     with closing(sqlite3.connect(":memory:")) as source, closing(sqlite3.connect(":memory:")) as copy:

@@ -47,13 +47,17 @@ def test_a_move_replaces_an_existing_target_only_in_overwrite_mode(r):
     r.rule(folders=["f"])
     r.put(r.ann, "f/a", 2)
     assert [r.refused(r.action(1, "move", "/:g/a", exists=word)) for word in ("wait", "fail")] == [
-        Code.EXISTS, Code.INVALID]
+        Code.EXISTS,
+        Code.INVALID,
+    ]
     r.act(1, "move", "/:g/a", exists="overwrite")
     assert r.sizes("g") == {"a": 2}
 
 
-@pytest.mark.parametrize(("name", "numbered"), [
-    ("a", "a-{}"), (".a", ".a-{}"), ("a.tar.gz", "a.tar-{}.gz"), ("ä" * 125 + ".csv", "ä" * 124 + "-{}.csv")])
+@pytest.mark.parametrize(
+    ("name", "numbered"),
+    [("a", "a-{}"), (".a", ".a-{}"), ("a.tar.gz", "a.tar-{}.gz"), ("ä" * 125 + ".csv", "ä" * 124 + "-{}.csv")],
+)
 def test_numbers_count_up_and_skip_a_name_that_is_being_uploaded(r, name, numbered):
     r.rule(steps=6)
     r.put(r.ann, "x")

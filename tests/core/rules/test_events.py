@@ -39,11 +39,22 @@ def test_each_operation_triggers_one_event(w):
     rule(w, on=[one for one in TRIGGERS if one != INSPECT])
     w.put(w.login(), "in/x", 0)
     w.ok(c.ReadEnd(((w.bob, w.ok(c.OpenRead(w.bob, path("in/x")))["open"], 0, True),)))
-    for command in (c.Mkdir(w.ann, path("d")), c.Rename(w.ann, path("in/x"), path("d/y")), c.Remove(w.ann, path("d/y")),
-                    c.LoginRefused("id-n1", (("192.0.2.9", "root", "unknown user", 3),))):
+    for command in (
+        c.Mkdir(w.ann, path("d")),
+        c.Rename(w.ann, path("in/x"), path("d/y")),
+        c.Remove(w.ann, path("d/y")),
+        c.LoginRefused("id-n1", (("192.0.2.9", "root", "unknown user", 3),)),
+    ):
         w.ok(command)
-    assert told(w, "event", "file") == ["login", "upload /:f/x", "download /:f/x", "mkdir /ann/d", "rename /ann/d/y",
-                                        "delete /ann/d/y", "login-refused"]
+    assert told(w, "event", "file") == [
+        "login",
+        "upload /:f/x",
+        "download /:f/x",
+        "mkdir /ann/d",
+        "rename /ann/d/y",
+        "delete /ann/d/y",
+        "login-refused",
+    ]
     assert len(set(told(w, "key"))) == 7
 
 
@@ -64,9 +75,19 @@ def test_an_upload_is_reported_once_when_it_is_complete(w):
     assert [event.size for event in w.machine.events.page()] == [7, 6, 5]
 
 
-@pytest.mark.parametrize(("condition", "fits", "other"), [
-    ("users", ["ann"], ["bob"]), ("groups", ["all"], ["x"]), ("folders", ["f"], ["g"]), ("names", "*.csv", "!*.csv"),
-    ("min_bytes", 10, 11), ("max_bytes", 10, 9), ("networks", "192.0.2.0/24", "10.0.0.0/8"), ("enabled", True, False)])
+@pytest.mark.parametrize(
+    ("condition", "fits", "other"),
+    [
+        ("users", ["ann"], ["bob"]),
+        ("groups", ["all"], ["x"]),
+        ("folders", ["f"], ["g"]),
+        ("names", "*.csv", "!*.csv"),
+        ("min_bytes", 10, 11),
+        ("max_bytes", 10, 9),
+        ("networks", "192.0.2.0/24", "10.0.0.0/8"),
+        ("enabled", True, False),
+    ],
+)
 def test_only_a_rule_whose_condition_matches_gets_an_event(w, condition, fits, other):
     rule(w, "fits", **{condition: fits})
     rule(w, "other", **{condition: other})
@@ -137,7 +158,12 @@ def test_a_move_follows_no_link_and_obeys_the_target_quota(w):
     rule(w)
     w.put(w.ann, "x")
     assert [w.refused(EventFile(1, 0, "move", to)) for to in ("/:f/l/x", "/:f/y", "/:g/x", "/:f/../x", "/:h/x")] == [
-        Code.NOT_A_DIRECTORY, Code.EXISTS, Code.QUOTA, Code.INVALID, Code.NOT_FOUND]
+        Code.NOT_A_DIRECTORY,
+        Code.EXISTS,
+        Code.QUOTA,
+        Code.INVALID,
+        Code.NOT_FOUND,
+    ]
     act(w, 1, "move", "/:f/y", True)
     assert (w.stored("folder f"), w.stored("user ann")) == ((1, 10), (0, 0))
 

@@ -22,8 +22,13 @@ def _level(r):
 
 
 def rule(r, name="r", do="push", on_failure="", order="sender", **fields):
-    r.rule(name, order=order, actions=[{"line": line} for line in do.split()],
-           on_failure=[{"line": line} for line in on_failure.split()], **fields)
+    r.rule(
+        name,
+        order=order,
+        actions=[{"line": line} for line in do.split()],
+        on_failure=[{"line": line} for line in on_failure.split()],
+        **fields,
+    )
 
 
 def send(r, *names, user="ann", member="id-n1"):
@@ -68,8 +73,11 @@ def test_a_marker_waits_for_a_pending_file_and_then_for_the_rule_that_converts_i
     rule(r, names="!*.pgp")
     rule(r, "open", "decrypt", names="*.pgp", order="session")
     session, events = r.login("ann"), r.machine.events
-    r.ok(ScreenedPublish(session, r.begin(session, "a.pgp")["upload"], content(5), r.placement, "d", c.Attrs(), 0,
-                         False, Verdict()))
+    r.ok(
+        ScreenedPublish(
+            session, r.begin(session, "a.pgp")["upload"], content(5), r.placement, "d", c.Attrs(), 0, False, Verdict()
+        )
+    )
     held = r.index
     send(r, "all.done")
     assert r.due() == [] and events.blocker(events.get(1)) == "the inspection of a.pgp"
@@ -85,9 +93,15 @@ def test_a_marker_waits_for_a_pending_file_and_then_for_the_rule_that_converts_i
     assert r.due() == [1] and not failed_before(r, 1)
 
 
-@pytest.mark.parametrize(("do", "names", "data", "waits"), [
-    ("decrypt push", "*.pgp", "a.pgp", True), ("decrypt push", "*.pgp", "f/a.pgp", False),
-    ("webhook", "*.pgp", "a.pgp", False), ("push", "", "a.pgp", False)])
+@pytest.mark.parametrize(
+    ("do", "names", "data", "waits"),
+    [
+        ("decrypt push", "*.pgp", "a.pgp", True),
+        ("decrypt push", "*.pgp", "f/a.pgp", False),
+        ("webhook", "*.pgp", "a.pgp", False),
+        ("push", "", "a.pgp", False),
+    ],
+)
 def test_a_marker_does_not_wait_for_another_flow(r, do, names, data, waits):
     rule(r, names="*.done")
     rule(r, "other", do, names=names)

@@ -18,8 +18,11 @@ from tests.support.node.api_world import Client
 
 pytestmark = pytest.mark.slow
 
-SELECTIONS = pytest.mark.parametrize("selection", [
-    {"path": "/:f/ready"}, {"path": "ready"}, {"exclude": ["TMP"]}, {"path": "/:f", "exclude": ["/tmp"]}], ids=str)
+SELECTIONS = pytest.mark.parametrize(
+    "selection",
+    [{"path": "/:f/ready"}, {"path": "ready"}, {"exclude": ["TMP"]}, {"path": "/:f", "exclude": ["/tmp"]}],
+    ids=str,
+)
 RULES = "/api/v1/rules"
 
 
@@ -56,8 +59,12 @@ async def test_a_file_moved_or_linked_into_the_selection_arrives_once_and_leaves
         w.upload(f"f/tmp/{name}")
     await w.at("01 02:00")
     w.ann = w.login("ann")
-    for command in (w.move("f/tmp/a", "f/ready/a"), link(w, "f/tmp/b", "f/ready/b"),
-                    w.move("f/tmp/b", "f/ready/b", replace=True), w.move("f/tmp/batch", "f/ready/batch")):
+    for command in (
+        w.move("f/tmp/a", "f/ready/a"),
+        link(w, "f/tmp/b", "f/ready/b"),
+        w.move("f/tmp/b", "f/ready/b", replace=True),
+        w.move("f/tmp/batch", "f/ready/batch"),
+    ):
         w.ok(command)
     assert arrivals(w) == ["/:f/ready/a", "/:f/ready/b", "/:f/ready/batch/c"]
     for number, name in enumerate(("a", "b", "batch/c"), 1):
@@ -74,8 +81,12 @@ async def test_a_file_does_not_arrive_again_within_the_selection(w, selection):
     await w.expect(**selection)
     mkdir(w, "f/ready/x")
     w.upload("f/ready/a.part")
-    for command in (w.move("f/ready/a.part", "f/ready/a"), w.move("f/ready/a", "f/ready/x/b"),
-                    w.move("f/ready/x", "f/ready/y"), link(w, "f/ready/y/b", "f/ready/c")):
+    for command in (
+        w.move("f/ready/a.part", "f/ready/a"),
+        w.move("f/ready/a", "f/ready/x/b"),
+        w.move("f/ready/x", "f/ready/y"),
+        link(w, "f/ready/y/b", "f/ready/c"),
+    ):
         w.ok(command)
     assert (arrivals(w), w.arrived()) == (["/:f/ready/a"], 1)
 
@@ -133,9 +144,13 @@ def test_a_change_of_one_user_updates_the_granted_subdirectories_without_reading
     for number in range(4):
         w.do(f"add user u{number}", groups=["all"])
     kept = profiles.division("f")
-    for change, fields in [("add user cy", {"groups": ["all", "few"]}), ("set user cy", {"groups": []}),
-                           ("grant user cy", grant | {"subdirectory": "/p/u0"}), ("remove user u0", {}),
-                           ("set user cy", {"grants": []})]:
+    for change, fields in [
+        ("add user cy", {"groups": ["all", "few"]}),
+        ("set user cy", {"groups": []}),
+        ("grant user cy", grant | {"subdirectory": "/p/u0"}),
+        ("remove user u0", {}),
+        ("set user cy", {"grants": []}),
+    ]:
         w.do(change, **fields)
         new = Division(profiles.catalog.rows(GRANTS_QUERY, "f"))
         assert profiles.division("f") is kept
@@ -160,11 +175,19 @@ def test_nothing_enters_an_inspected_selection_without_a_verdict(w, selection):
     w.upload("f/tmp/batch/a.exe")
     version, move = w.index, w.move("f/tmp/batch/a.exe", "f/ready/a.exe")
     w.ok(c.Symlink(w.ann, path("f/tmp/link"), b"/f/tmp"))
-    for command in (link(w, "f/tmp/batch/a.exe", "f/ready/a.exe"), w.move("f/tmp/batch", "f/ready/batch"),
-                    c.Symlink(w.ann, path("f/ready/link"), b"../tmp"), w.move("f/tmp/link", "f/ready/link")):
+    for command in (
+        link(w, "f/tmp/batch/a.exe", "f/ready/a.exe"),
+        w.move("f/tmp/batch", "f/ready/batch"),
+        c.Symlink(w.ann, path("f/ready/link"), b"../tmp"),
+        w.move("f/tmp/link", "f/ready/link"),
+    ):
         assert w.code(command) == Code.CONFLICT, command
-    for command in (move, publish(w, "f/tmp/old"), w.action(1, "copy", "/:f/ready/a.exe"),
-                    w.action(1, "move", "/:f/ready/a.exe")):
+    for command in (
+        move,
+        publish(w, "f/tmp/old"),
+        w.action(1, "copy", "/:f/ready/a.exe"),
+        w.action(1, "move", "/:f/ready/a.exe"),
+    ):
         assert w.code(command) == Code.UNINSPECTED, command
     w.ok(ScreenedRename(w.ann, move.source, move.target, False, version=version, verdict=verdict))
 
@@ -203,21 +226,29 @@ def test_rules_that_differ_only_by_path_are_found_through_the_index(w, start):
 async def test_a_selection_that_cannot_match_is_refused_or_gets_a_warning(w):
     rule = {"name": "r", "on": ["upload"], "actions": ["delete"]}
     for fields, text in (
-            ({"folders": ["f"], "path": "/ready"}, "write ready without the leading slash"),
-            ({"folders": ["f"], "path": "/:g/a"}, "is not in /:f"), ({"path": "/:h/a"}, "no folder"),
-            ({"names": "ready/*"}, "--path"), ({"path": "/:f/*/a"}, "no wildcards"), ({"path": "/"}, "give a dir"),
-            ({"on": ["login"], "path": "a"}, "does not apply"), ({"exclude": ["*"]}, "every file"),
-            ({"users": ["ann"], "exclude": ["/ann/tmp"]}, "write /tmp;"),
-            ({"path": "ready", "exclude": ["ready/old"]}, "write /old;"),
-            ({"exclude": ["/:f/tmp"]}, "must start at the selected")):
+        ({"folders": ["f"], "path": "/ready"}, "write ready without the leading slash"),
+        ({"folders": ["f"], "path": "/:g/a"}, "is not in /:f"),
+        ({"path": "/:h/a"}, "no folder"),
+        ({"names": "ready/*"}, "--path"),
+        ({"path": "/:f/*/a"}, "no wildcards"),
+        ({"path": "/"}, "give a dir"),
+        ({"on": ["login"], "path": "a"}, "does not apply"),
+        ({"exclude": ["*"]}, "every file"),
+        ({"users": ["ann"], "exclude": ["/ann/tmp"]}, "write /tmp;"),
+        ({"path": "ready", "exclude": ["ready/old"]}, "write /old;"),
+        ({"exclude": ["/:f/tmp"]}, "must start at the selected"),
+    ):
         status, line = await w.rules_api.refused("POST", RULES, rule | fields)
         assert status == 400 and text in line, fields
     assert await w.rules_api.do("POST", RULES, rule | {"path": "./ready/"}) == {"warnings": []}
     await w.rules_api.do("POST", RULES, rule | {"name": "other", "folders": ["g"]})
     for fields, text in (
-            ({"path": "/ready"}, "user ready does not exist"), ({"path": "/:f/Ready"}, "not a directory yet"),
-            ({"path": "f/ready"}, "write /:f/ready"), ({"path": "/:g"}, "rule other also moves"),
-            ({"path": "/bob", "users": ["ann"]}, "another user")):
+        ({"path": "/ready"}, "user ready does not exist"),
+        ({"path": "/:f/Ready"}, "not a directory yet"),
+        ({"path": "f/ready"}, "write /:f/ready"),
+        ({"path": "/:g"}, "rule other also moves"),
+        ({"path": "/bob", "users": ["ann"]}, "another user"),
+    ):
         (line,) = (await w.rules_api.do("PATCH", f"{RULES}/r", fields))["warnings"]
         assert text in line
     assert "applies to no file" in references.rules_naming({"r": w.machine.rules.all["r"].spec}, "user", "bob")[0]
@@ -230,8 +261,10 @@ def test_the_test_of_a_rule_agrees_with_its_events(w):
     w.rule(path="ready", exclude=["old"])
     w.upload("f/tmp/a")
     triggers = w.machine.triggers
-    for command, result in ((w.move("f/tmp/a", "f/tmp/b"), ("rename", "path")),
-                            (w.move("f/tmp/b", "f/ready/old"), ("rename", "exclude")),
-                            (link(w, "f/ready/old", "f/ready/a"), ("upload", ""))):
+    for command, result in (
+        (w.move("f/tmp/a", "f/tmp/b"), ("rename", "path")),
+        (w.move("f/tmp/b", "f/ready/old"), ("rename", "exclude")),
+        (link(w, "f/ready/old", "f/ready/a"), ("upload", "")),
+    ):
         w.ok(command)
         assert triggers.heard_as(w.machine.rules.all["r"], *triggers.read(w.last())) == result

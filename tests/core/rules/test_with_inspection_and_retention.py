@@ -21,33 +21,55 @@ def rows(w, query):
 
 def at_held_names(w):
     """The file that each would replace, if any."""
-    return {row[:3]: row[3] for row in rows(
-        w, "SELECT id, parent, name, inode FROM held LEFT JOIN dentries USING (parent, name)")}
+    return {
+        row[:3]: row[3]
+        for row in rows(w, "SELECT id, parent, name, inode FROM held LEFT JOIN dentries USING (parent, name)")
+    }
 
 
 def under_holds(w):
-    return set(rows(w, "WITH RECURSIVE below(id) AS (SELECT inode FROM holds UNION SELECT inode FROM dentries JOIN "
-                       "below ON parent = below.id) SELECT parent, name, version, mode FROM below JOIN dentries ON "
-                       "inode = below.id JOIN inodes i ON i.id = below.id WHERE version > 0 AND version < "
-                       "(SELECT id FROM holds)"))
+    return set(
+        rows(
+            w,
+            "WITH RECURSIVE below(id) AS (SELECT inode FROM holds UNION SELECT inode FROM dentries JOIN "
+            "below ON parent = below.id) SELECT parent, name, version, mode FROM below JOIN dentries ON "
+            "inode = below.id JOIN inodes i ON i.id = below.id WHERE version > 0 AND version < "
+            "(SELECT id FROM holds)",
+        )
+    )
 
 
 def check_counts(w):
-    trees = {"user ann": w.machine.users.get("ann").uid,
-             **{f"folder {name}": number for name, number in rows(w, "SELECT name, id FROM folders")}}
+    trees = {
+        "user ann": w.machine.users.get("ann").uid,
+        **{f"folder {name}": number for name, number in rows(w, "SELECT name, id FROM folders")},
+    }
     for words, tree in trees.items():
-        assert [w.stored(words)] == rows(w, f"SELECT count(*), coalesce(sum(size), 0) FROM inodes WHERE uid = {tree} "
-                                            "AND version > 0 AND (nlink > 0 OR id IN (SELECT id FROM held))"), words
+        assert [w.stored(words)] == rows(
+            w,
+            f"SELECT count(*), coalesce(sum(size), 0) FROM inodes WHERE uid = {tree} "
+            "AND version > 0 AND (nlink > 0 OR id IN (SELECT id FROM held))",
+        ), words
         assert [(w.machine.namespace.directories.count(tree),)] == rows(
-            w, f"SELECT count(*) - count(DISTINCT CASE i.kind WHEN 1 THEN id END) FROM dentries JOIN inodes i "
-               f"ON id = inode WHERE uid = {tree}"), words
-    assert not rows(w, "SELECT * FROM held h JOIN inodes i USING (id) LEFT JOIN inodes p ON p.id = h.parent "
-                       "WHERE p.uid IS NOT i.uid"), "a held file has lost its directory"
-    assert not rows(w, "SELECT * FROM policies p WHERE (kept_files, kept_bytes) != "
-                       "(SELECT count(*), coalesce(sum(size), 0) FROM kept WHERE tree = p.tree)")
+            w,
+            f"SELECT count(*) - count(DISTINCT CASE i.kind WHEN 1 THEN id END) FROM dentries JOIN inodes i "
+            f"ON id = inode WHERE uid = {tree}",
+        ), words
+    assert not rows(
+        w,
+        "SELECT * FROM held h JOIN inodes i USING (id) LEFT JOIN inodes p ON p.id = h.parent WHERE p.uid IS NOT i.uid",
+    ), "a held file has lost its directory"
+    assert not rows(
+        w,
+        "SELECT * FROM policies p WHERE (kept_files, kept_bytes) != "
+        "(SELECT count(*), coalesce(sum(size), 0) FROM kept WHERE tree = p.tree)",
+    )
     assert not rows(w, "SELECT * FROM ages LEFT JOIN inodes ON id = file WHERE uid IS NOT tree OR nlink = 0")
-    assert not rows(w, "SELECT rule FROM events WHERE state = 'waiting' GROUP BY session, rule HAVING sum(1 - blocked) "
-                       "NOT BETWEEN NOT EXISTS (SELECT 1 FROM held) AND 1"), "one event of a session runs at a time"
+    assert not rows(
+        w,
+        "SELECT rule FROM events WHERE state = 'waiting' GROUP BY session, rule HAVING sum(1 - blocked) "
+        "NOT BETWEEN NOT EXISTS (SELECT 1 FROM held) AND 1",
+    ), "one event of a session runs at a time"
     for state in ("waiting", "failed"):
         assert [(w.machine.rules.counts()[state],)] == rows(w, f"SELECT count(*) FROM events WHERE state = '{state}'")
 

@@ -59,10 +59,20 @@ def w(template):
     return template.copied(":memory:")
 
 
-@pytest.mark.parametrize("command", [
-    c.UserSignOut("t"), c.UserSet("ann", "new"), c.UserSet("ann", enabled=False), c.UserRemove("ann"),
-    c.UserTotp("ann", b"seed"), change("set user ann", password_hash="new"), change("set user ann", enabled=False),
-    change("set user ann", must_change_password=True), change("set user ann", directory="corp")])
+@pytest.mark.parametrize(
+    "command",
+    [
+        c.UserSignOut("t"),
+        c.UserSet("ann", "new"),
+        c.UserSet("ann", enabled=False),
+        c.UserRemove("ann"),
+        c.UserTotp("ann", b"seed"),
+        change("set user ann", password_hash="new"),
+        change("set user ann", enabled=False),
+        change("set user ann", must_change_password=True),
+        change("set user ann", directory="corp"),
+    ],
+)
 def test_a_sign_in_ends_with_its_sessions_and_does_not_return(w, command):
     session, other = w.browser(), w.browser("of bob", "bob")
     source = w.machine.user_sign_ins.of_session(session).source
@@ -111,10 +121,17 @@ def test_exceeding_the_sign_in_limit_ends_the_oldest_sign_in(w):
     assert ended == [[]] * (MAX_SIGN_INS - 1) + [[oldest]] and not w.is_in("0") and w.is_in("1")
 
 
-@pytest.mark.parametrize("command", [
-    change("set user ann", protocols="sftp"), change("set user ann", networks="10.0.0.0/8"),
-    change("set user ann", expires="2001-01-01T00:00:00Z"), c.UserSet("ann", enabled=False),
-    c.BanAdd("192.0.2.0/24", 0, ""), c.UserTotp("ann", b"seed")])
+@pytest.mark.parametrize(
+    "command",
+    [
+        change("set user ann", protocols="sftp"),
+        change("set user ann", networks="10.0.0.0/8"),
+        change("set user ann", expires="2001-01-01T00:00:00Z"),
+        c.UserSet("ann", enabled=False),
+        c.BanAdd("192.0.2.0/24", 0, ""),
+        c.UserTotp("ann", b"seed"),
+    ],
+)
 def test_a_sign_in_is_refused_where_a_login_would_be(w, command):
     w.ok(command)
     assert w.refused(w.signing_in("t"))
@@ -145,8 +162,11 @@ def test_an_identity_and_a_user_are_bound_to_each_other_until_unbound(w):
 
 
 def changes(w, session):
-    return [c.OwnKeyAdd(session, key_line(7)), c.OwnTotpSet(session, b"seed", w.step()),
-            c.OwnApiKeyAdd(session, "new", "1" * 64)]
+    return [
+        c.OwnKeyAdd(session, key_line(7)),
+        c.OwnTotpSet(session, b"seed", w.step()),
+        c.OwnApiKeyAdd(session, "new", "1" * 64),
+    ]
 
 
 def test_changes_need_a_recent_authentication_and_self_service(w):
@@ -236,9 +256,14 @@ def recovery_step(w, position=0):
     return -w.machine.totp.recovery.number_of("ann", HASHES[position])
 
 
-@pytest.mark.parametrize("command", [
-    change("set group all", totp_required=True), change("join user ann", group="strict"),
-    change("set user ann", groups=["all", "strict"])])
+@pytest.mark.parametrize(
+    "command",
+    [
+        change("set group all", totp_required=True),
+        change("join user ann", group="strict"),
+        change("set user ann", groups=["all", "strict"]),
+    ],
+)
 def test_a_required_second_factor_ends_sign_ins_and_admits_only_api_keys_until_the_member_enrolls(w, command):
     w.do("add group strict", totp_required=True)
     w.ok(c.UserTotp("bob", b"seed"))
@@ -289,9 +314,16 @@ def test_a_recovery_code_works_once_for_its_user_and_not_after_it_was_replaced(w
     assert w.refused(c.OwnRecoveryCodesSet(session, HASHES)) == Code.STALE_CREDENTIAL
 
 
-@pytest.mark.parametrize(("command", "left"), [
-    (c.UserTotp("ann", b""), 0), (c.UserTotp("ann", b"other"), 0), (c.UserRemove("ann"), 0),
-    (c.UserTotp("ann", b"seed"), 10), (c.UserSet("ann", "new"), 10)])
+@pytest.mark.parametrize(
+    ("command", "left"),
+    [
+        (c.UserTotp("ann", b""), 0),
+        (c.UserTotp("ann", b"other"), 0),
+        (c.UserRemove("ann"), 0),
+        (c.UserTotp("ann", b"seed"), 10),
+        (c.UserSet("ann", "new"), 10),
+    ],
+)
 def test_recovery_codes_last_as_long_as_their_seed(w, command, left):
     w.do("set group all", totp_required=True)
     w.ok(enrolling(w))
@@ -311,8 +343,14 @@ def test_the_cluster_requires_a_factor_from_present_and_future_users_unless_they
     assert list(map(w.machine.totp.requirement, ("ann", "bob", "cy", "nobody"))) == ["group all", "", "cluster", ""]
 
 
-@pytest.mark.parametrize("ending", [change("set group robots", totp_exempt=False), change("remove group robots"),
-                                    change("leave user ann", group="robots")])
+@pytest.mark.parametrize(
+    "ending",
+    [
+        change("set group robots", totp_exempt=False),
+        change("remove group robots"),
+        change("leave user ann", group="robots"),
+    ],
+)
 def test_the_end_of_an_exemption_signs_the_user_out(w, ending):
     w.ok(c.ConfigSet("login.totp_required", "on"))
     w.do("add group robots", totp_exempt=True)
@@ -325,7 +363,10 @@ def test_the_end_of_an_exemption_signs_the_user_out(w, ending):
 def test_self_service_can_be_turned_off_for_a_user_or_group(w, holder):
     session = w.browser()
     w.do(f"set {holder}", self_service_off=True)
-    commands = (c.OwnKeyAdd(session, key_line(1)), c.OwnTotpSet(session, b"seed", w.step()),
-                c.OwnPasswordSet(session, w.credential(), "new", "ticket"))
+    commands = (
+        c.OwnKeyAdd(session, key_line(1)),
+        c.OwnTotpSet(session, b"seed", w.step()),
+        c.OwnPasswordSet(session, w.credential(), "new", "ticket"),
+    )
     assert all("self-service is turned off" in w.apply(command).rejection.text for command in commands)
     assert w.machine.self_service.is_on_for("bob") == (holder == "user ann")

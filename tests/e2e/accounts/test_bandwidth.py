@@ -16,8 +16,17 @@ RATE, SIZE = 300_000, 250_000
 def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(cluster: Cluster, tmp_path: Path) -> None:
     source, back = tmp_path / "source", tmp_path / "back"
     source.write_bytes(os.urandom(SIZE))
-    cluster.run("user", "add", "paced", "--key", cluster.about["users"][0]["key"] + ".pub",
-                "--upload-rate", str(RATE), "--download-rate", "100")
+    cluster.run(
+        "user",
+        "add",
+        "paced",
+        "--key",
+        cluster.about["users"][0]["key"] + ".pub",
+        "--upload-rate",
+        str(RATE),
+        "--download-rate",
+        "100",
+    )
     with ThreadPoolExecutor() as pool:
         began_s = time.monotonic()
         list(pool.map(lambda name: cluster.sftp(name, f"put {source} {name}\n", user="paced"), cluster.names))

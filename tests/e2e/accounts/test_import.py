@@ -34,13 +34,19 @@ def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: 
     assert imported(cluster, passwd)["disabled"] == ["imp-locked"]
     _, second, third = cluster.names
     assert cluster.sftp_with_password(second, "pwd\n", PASSWORD, "imp-a").returncode == 0
-    assert [name for name in shadows
-            if cluster.sftp(third, "pwd\n", user=name, key=str(key), check=False).returncode == 0] == ["imp-a"]
+    assert [
+        name for name in shadows if cluster.sftp(third, "pwd\n", user=name, key=str(key), check=False).returncode == 0
+    ] == ["imp-a"]
     assert imported(cluster, passwd)["changes"] == []
 
-    user = {"username": "imp-go", "status": 1, "password": HASHES["bcrypt"], "public_keys": [public],
-            "permissions": {"/": ["list"], "/in": ["*"]},
-            "virtual_folders": [{"name": "imp-pool", "mapped_path": "/srv/pool", "virtual_path": "/in"}]}
+    user = {
+        "username": "imp-go",
+        "status": 1,
+        "password": HASHES["bcrypt"],
+        "public_keys": [public],
+        "permissions": {"/": ["list"], "/in": ["*"]},
+        "virtual_folders": [{"name": "imp-pool", "mapped_path": "/srv/pool", "virtual_path": "/in"}],
+    }
     imported(cluster, write(tmp_path / "dump", json.dumps({"users": [user, {**user, "username": "imp-a"}]})))
     assert ours(cluster, "folder") == ["home-imp-go", "imp-pool"], "imp-a is left alone"
     assert cluster.sftp_with_password(third, "pwd\n", PASSWORD, "imp-go").returncode == 0
@@ -68,10 +74,20 @@ def test_partners_get_only_their_own_subdirectory(lone: Cluster, tmp_path: Path)
     key = write(tmp_path / "key", private)
     key.chmod(0o600)
     folder = {"name": "imp-tenants", "mapped_path": "/srv/tenants"}
-    mounts = [folder | {"virtual_path": "/data", "subpath": "/%username%"},
-              folder | {"virtual_path": "/new", "invented_later": "/%username%"}]
-    users = [{"username": name, "status": 1, "public_keys": [public], "permissions": {"/": ["*"]},
-              "groups": [{"name": "imp-partners", "type": 2}]} for name in ("imp-a", "imp-b")]
+    mounts = [
+        folder | {"virtual_path": "/data", "subpath": "/%username%"},
+        folder | {"virtual_path": "/new", "invented_later": "/%username%"},
+    ]
+    users = [
+        {
+            "username": name,
+            "status": 1,
+            "public_keys": [public],
+            "permissions": {"/": ["*"]},
+            "groups": [{"name": "imp-partners", "type": 2}],
+        }
+        for name in ("imp-a", "imp-b")
+    ]
     dump = {"users": users, "folders": [folder], "groups": [{"name": "imp-partners", "virtual_folders": mounts}]}
     assert imported(lone, write(tmp_path / "dump", json.dumps(dump)))["disabled"] == []
 

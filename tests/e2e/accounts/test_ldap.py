@@ -24,15 +24,21 @@ def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
 
 @pytest.mark.timings({"features.accounts.directory_monitor.CHECK_EVERY_S": 0.5})
 def test_concurrent_first_logins_share_an_account_and_logins_resume_after_an_ldap_outage(
-        cluster: Cluster, slapd: Slapd) -> None:
+    cluster: Cluster, slapd: Slapd
+) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     slapd.person("Dora", sshPublicKey=key)
     cluster.run("directory", "set", "corp", "--cache", "0s", "--template", "quota_bytes=1 MiB")
     cluster.settle()
     assert b"SHA256:" in cluster.run("directory", "test", "corp", "--user", "dora").stdout
     with ThreadPoolExecutor(3) as pool:
-        list(pool.map(lambda node, user: cluster.sftp(node, f"mkdir by-{node}\n", user=user), cluster.names,
-                      ("dora", "Dora", "DORA")))
+        list(
+            pool.map(
+                lambda node, user: cluster.sftp(node, f"mkdir by-{node}\n", user=user),
+                cluster.names,
+                ("dora", "Dora", "DORA"),
+            )
+        )
     assert json.loads(cluster.run("user", "show", "dora", "-o", "json").stdout)["quota_bytes"] == 1 << 20
     for words in (("export",), ("directory", "show", "corp"), ("directory", "list")):
         out = cluster.run(*words).stdout.decode()
@@ -63,7 +69,8 @@ def test_expiry_ends_a_session_and_a_lockout_does_not(lone: Cluster, tmp_path: P
         for name in ("locked", "expired"):
             dns[name] = slapd.person(name, sshPublicKey=key)
             clients[name] = stack.enter_context(
-                subprocess.Popen(lone.sftp_command(node, user=name), stdin=subprocess.PIPE))
+                subprocess.Popen(lone.sftp_command(node, user=name), stdin=subprocess.PIPE)
+            )
         wait_for("both logins", lambda: {record["user"] for record in lone.audit("--kind", "login")} >= set(dns))
         slapd.set(dns["locked"], pwdAccountLockedTime=stamp(-60))
         slapd.set(dns["expired"], pwdEndTime=stamp(-60))
@@ -81,7 +88,15 @@ def test_keys_offered_during_an_ldap_outage_are_not_recorded_as_failed_attempts(
         slapd.add_to(lone, "corp")
         lone.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")
         lone.settle()
-    lone.sftp_with_password(lone.names[0], "", "right", "dirk", "-i", lone.about["users"][0]["key"],
-                            "-oIdentitiesOnly=yes", "-oPreferredAuthentications=publickey,keyboard-interactive")
+    lone.sftp_with_password(
+        lone.names[0],
+        "",
+        "right",
+        "dirk",
+        "-i",
+        lone.about["users"][0]["key"],
+        "-oIdentitiesOnly=yes",
+        "-oPreferredAuthentications=publickey,keyboard-interactive",
+    )
     records = wait_for("the refusal", lambda: lone.audit("--user", "dirk"))
     assert [record["outcome"] for record in records] == ["no answer"]

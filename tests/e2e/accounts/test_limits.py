@@ -68,8 +68,11 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
         p.cluster.settle()  # a drill is refused while a member is suspect
         p.ask("POST", f"members/{leader}/fault", leader, kind="partition", seconds=2)
         wait_for("the partition", lambda: " drill: " in (p.cluster.folder / f"{leader}.log").read_text())
-    harm = [] if fault == "partition" else [
-        asyncio.to_thread(p.cluster.run, "member", "transfer-leader", other, check=False)]
+    harm = (
+        []
+        if fault == "partition"
+        else [asyncio.to_thread(p.cluster.run, "member", "transfer-leader", other, check=False)]
+    )
 
     async def put(number, connection):
         async with (await connection.start_sftp_client()).open(f"/s/{number}", "wb") as file:
@@ -81,8 +84,9 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     p.cluster.settle()
     assert done.count("put") <= p.ask("GET", f"folders/{p.name}", other)["files"] <= 2
     live = most = 0
-    for record in sorted((one for user in p.users for one in p.cluster.audit("--user", user, node=other)),
-                         key=lambda one: one["index"]):
+    for record in sorted(
+        (one for user in p.users for one in p.cluster.audit("--user", user, node=other)), key=lambda one: one["index"]
+    ):
         live += (record["kind"] == "login") - (record["kind"] in ("logout", "session_expired", "session_killed"))
         most = max(most, live)
     assert 6 <= most <= 8
@@ -117,9 +121,13 @@ def test_a_session_relayed_by_a_hung_node_does_not_count_toward_the_limit(p, is_
 @pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2})
 def test_a_new_login_restriction_ends_sessions_and_refuses_new_ones(p):
     later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
-    for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),
-                                      ("group", "protocols", "https", "default"),
-                                      ("user", "expires", "2020-01-01", "never"), ("user", "enabled", False, True)):
+    for kind, field, shut, lifted in (
+        ("group", "networks", "127.0.0.9", "127.*"),
+        ("group", "hours", later, "0-24"),
+        ("group", "protocols", "https", "default"),
+        ("user", "expires", "2020-01-01", "never"),
+        ("user", "enabled", False, True),
+    ):
         three = p.rush([p.name])
         p.set(kind, **{field: shut, "note": field})
         assert len(p.at_once([one.wait_closed() for one in three])) == 3 and not p.rush([p.name])
@@ -129,8 +137,16 @@ def test_a_new_login_restriction_ends_sessions_and_refuses_new_ones(p):
 def test_a_repeated_wrong_password_or_key_counts_once_across_all_nodes(p):
     async def offer(name):
         host, port = p.cluster.node(name)["sftp"].rsplit(":", 1)
-        return await asyncssh.connect(host, int(port), username=p.name, client_keys=[key], known_hosts=None,
-                                      agent_path=None, preferred_auth="publickey", local_addr=(office["source"], 0))
+        return await asyncssh.connect(
+            host,
+            int(port),
+            username=p.name,
+            client_keys=[key],
+            known_hosts=None,
+            agent_path=None,
+            preferred_auth="publickey",
+            local_addr=(office["source"], 0),
+        )
 
     p.ask("POST", "apply", document={"options": {"guess.always": "127.0.0.1", "guess.ban_after": "3"}})
     p.cluster.settle()
@@ -161,9 +177,13 @@ def test_failed_logins_at_different_nodes_add_up_to_a_ban(p):
     assert p.name in p.cluster.run("ban", "attempts").stdout.decode()
 
 
-@pytest.mark.parametrize(("method", "answers"), [
-    ("password", [PASSWORD, PASSWORD, "short", "short", PASSWORD, "a better one", "a better one"]),
-    ("keyboard-interactive", [PASSWORD, "one of two", "two of two", PASSWORD, PASSWORD, *["a better one"] * 2])])
+@pytest.mark.parametrize(
+    ("method", "answers"),
+    [
+        ("password", [PASSWORD, PASSWORD, "short", "short", PASSWORD, "a better one", "a better one"]),
+        ("keyboard-interactive", [PASSWORD, "one of two", "two of two", PASSWORD, PASSWORD, *["a better one"] * 2]),
+    ],
+)
 def test_openssh_is_asked_for_a_new_password(p, tmp_path, method, answers):
     p.cluster.run("user", "set", p.name, "--must-change-password")
     assert not p.rush([p.name], ["n1"]), "a client that cannot ask"
@@ -171,6 +191,11 @@ def test_openssh_is_asked_for_a_new_password(p, tmp_path, method, answers):
     (askpass := tmp_path / "askpass").write_text(f"#!/bin/sh\nhead -n1 {typed}; sed -i 1d {typed}\n")
     askpass.chmod(0o700)
     sftp, *rest = p.cluster.sftp_command("n2", "-o", f"PreferredAuthentications={method}", user=p.name)
-    subprocess.run([sftp, "-o", "BatchMode=no", *rest], input=b"ls /s\n", check=True, timeout=60,
-                   env={**os.environ, "SSH_ASKPASS": str(askpass), "SSH_ASKPASS_REQUIRE": "force"})
+    subprocess.run(
+        [sftp, "-o", "BatchMode=no", *rest],
+        input=b"ls /s\n",
+        check=True,
+        timeout=60,
+        env={**os.environ, "SSH_ASKPASS": str(askpass), "SSH_ASKPASS_REQUIRE": "force"},
+    )
     assert not typed.read_text() and not p.rush([p.name]) and len(p.rush([p.name], password="a better one")) == 3

@@ -46,8 +46,11 @@ class Partner:
         return next((reason for reason in self.check()["reasons"] if reason["code"] == code), None)
 
     def verdicts(self):
-        return {(one["name"], way["credential"]): way["verdict"]
-                for one in self.check()["protocols"] for way in one["credentials"]}
+        return {
+            (one["name"], way["credential"]): way["verdict"]
+            for one in self.check()["protocols"]
+            for way in one["credentials"]
+        }
 
     def by_key(self, key=None):
         return not self.cluster.sftp("n1", "pwd", user=self.name, key=key, check=False).returncode
@@ -74,12 +77,15 @@ class Partner:
         verdicts, body = self.verdicts(), {"user": self.name, "password": PASSWORD, "code": one_time_code}
         bearer = {"Authorization": f"Bearer {self.api_key}"}
         assert {
-            ("sftp", "key"): self.by_key(), ("sftp", "password"): self.by_password(),
+            ("sftp", "key"): self.by_key(),
+            ("sftp", "password"): self.by_password(),
             ("ftps", "password"): self.by_ftps(),
             ("https", "password"): self.by_https("POST", "/api/sign-in", json=body, headers={"X-Raftmft-Client": "1"}),
             ("api-keys", "API key"): self.by_https("GET", "/api/me", headers=bearer),
-        } == {way: meets_conditions if verdict == "depends" else verdict == "admitted"
-              for way, verdict in verdicts.items()}
+        } == {
+            way: meets_conditions if verdict == "depends" else verdict == "admitted"
+            for way, verdict in verdicts.items()
+        }
 
     def await_cause(self, cause):
         wait_for(cause, lambda: cause in self.run("user refusals NAME"))
@@ -93,16 +99,19 @@ def site(module_clusters):
     return cluster
 
 
-@pytest.mark.parametrize("reason, change, wanted", [
-    ("disabled", "user disable NAME --yes", None),
-    ("account-expired", "user set NAME --expires 2020-01-01", "none"),
-    ("hours", f"group set NAME --hours {ANOTHER_DAY}", "none"),
-    ("network", f"group set NAME --networks {ELSEWHERE}", None),
-    ("protocol", "group set NAME --protocols sftp,ftps", None),
-    ("must-change-password", "user set NAME --must-change-password", None),
-    ("may-be-exempted", "group set NAME --totp-required", None),
-    ("no-password", "user revoke NAME --remove-password --yes", None),
-])
+@pytest.mark.parametrize(
+    "reason, change, wanted",
+    [
+        ("disabled", "user disable NAME --yes", None),
+        ("account-expired", "user set NAME --expires 2020-01-01", "none"),
+        ("hours", f"group set NAME --hours {ANOTHER_DAY}", "none"),
+        ("network", f"group set NAME --networks {ELSEWHERE}", None),
+        ("protocol", "group set NAME --protocols sftp,ftps", None),
+        ("must-change-password", "user set NAME --must-change-password", None),
+        ("may-be-exempted", "group set NAME --totp-required", None),
+        ("no-password", "user revoke NAME --remove-password --yes", None),
+    ],
+)
 def test_a_setting_has_the_effect_that_is_shown_until_its_fix_is_run(site, reason, change, wanted):
     partner = Partner(site, reason)
     partner.run(change)
@@ -135,7 +144,9 @@ def test_the_check_reports_a_key_for_another_network_and_a_missing_client_ca(sit
     partner.run("user set NAME --ftp-certificate-required")
     partner.assert_agrees()
     assert [(one["code"], one["verdict"]) for one in partner.check("")["reasons"]] == [
-        ("no-client-ca", "refused"), ("key-network", "depends")]
+        ("no-client-ca", "refused"),
+        ("key-network", "depends"),
+    ]
 
 
 def test_the_check_reports_a_required_second_factor_and_its_lockout(site):
@@ -214,8 +225,19 @@ def test_the_login_check_covers_ldap_user_certificates_and_single_sign_on(lone, 
     carl.run(f"user-ca add {tmp_path}/ca.pub --name staff")
     assert carl.verdicts()["sftp", "certificate"] == "depends" and carl.by_key(str(tmp_path / "key"))
     with Provider("127.0.0.2") as provider, Session(lone, auth=None) as browser:
-        lone.run("user", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--claim",
-                 "preferred_username", input=SECRET.encode())
+        lone.run(
+            "user",
+            "oidc",
+            "set",
+            provider.url,
+            "--client-id",
+            CLIENT,
+            "--secret-file",
+            "-",
+            "--claim",
+            "preferred_username",
+            input=SECRET.encode(),
+        )
         provider.claims, browser.headers["X-Raftmft-Client"] = {"sub": "1", "preferred_username": "carl"}, "1"
         browser.get(provider.authorize(browser.post("/api/oidc").json()["url"]), allow_redirects=False)
         assert carl.verdicts()["https", "single sign-on"] == "depends" and browser.get("/api/me").ok

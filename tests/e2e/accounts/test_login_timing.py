@@ -47,8 +47,16 @@ async def guess(cluster: Cluster, user: str, keys: list[Any]) -> Guesser:
         return made[0]
 
     with pytest.raises(asyncssh.Error):
-        await asyncssh.connect(host, int(port), username=user, known_hosts=None, config=None, agent_path=None,
-                               client_factory=make, preferred_auth="publickey" if keys else "password")
+        await asyncssh.connect(
+            host,
+            int(port),
+            username=user,
+            known_hosts=None,
+            config=None,
+            agent_path=None,
+            client_factory=make,
+            preferred_auth="publickey" if keys else "password",
+        )
     return made[0]
 
 

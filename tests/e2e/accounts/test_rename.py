@@ -20,8 +20,19 @@ def told(cluster, *words):
 def test_a_partner_continues_under_the_new_name_after_the_renaming_node_is_killed(cluster, tmp_path):
     cluster.run("folder", "add", "inbox")
     cluster.run("folder", "grant", "inbox", "--user", "demo", "--rights", "all", "--subdirectory", "/{user}")
-    cluster.run("rule", "add", "keep", "--on", "upload", "--user", "demo", "--path", "/:inbox/demo",
-                "--do", "copy to=/demo/kept/")
+    cluster.run(
+        "rule",
+        "add",
+        "keep",
+        "--on",
+        "upload",
+        "--user",
+        "demo",
+        "--path",
+        "/:inbox/demo",
+        "--do",
+        "copy to=/demo/kept/",
+    )
     cluster.sftp("n2", f"put {__file__} /inbox/before\n")
     session = cluster.sftp_process("n2")
     wait_for("the session", lambda: told(cluster, "sessions", "list"))
@@ -34,8 +45,10 @@ def test_a_partner_continues_under_the_new_name_after_the_renaming_node_is_kille
     session.communicate(b"mkdir late\n")
     assert session.returncode and cluster.sftp("n2", "ls\n", check=False).returncode
     cluster.sftp("n2", f"ls /inbox/before\nput {__file__} /inbox/after\n", user="globex")
-    wait_for("both copies",
-             lambda: not cluster.sftp("n1", "ls kept/before\nls kept/after\n", user="globex", check=False).returncode)
+    wait_for(
+        "both copies",
+        lambda: not cluster.sftp("n1", "ls kept/before\nls kept/after\n", user="globex", check=False).returncode,
+    )
     (document := tmp_path / "cluster.yaml").write_bytes(cluster.run("export").stdout)
     assert "/demo" not in document.read_text()
     assert not told(cluster, "apply", "-f", str(document), "--dry-run")["changes"]
@@ -57,8 +70,17 @@ def test_one_time_codes_survive_and_the_former_address_does_not(lone):
 
     async def log_in():
         host, port = lone.node("n1")["sftp"].rsplit(":", 1)
-        async with asyncssh.connect(host, int(port), username=new, known_hosts=None, client_keys=None, agent_path=None,
-                                    config=None, client_factory=Person, preferred_auth="keyboard-interactive"):
+        async with asyncssh.connect(
+            host,
+            int(port),
+            username=new,
+            known_hosts=None,
+            client_keys=None,
+            agent_path=None,
+            config=None,
+            client_factory=Person,
+            preferred_auth="keyboard-interactive",
+        ):
             pass
 
     asyncio.run(log_in())
@@ -77,8 +99,19 @@ def test_a_bound_identity_reaches_its_renamed_account_and_never_the_next_holder_
             return browser.get("/api/me").json().get("user")
 
     with Provider("127.0.0.2") as provider:
-        lone.run("user", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--claim",
-                 "preferred_username", input=SECRET.encode())
+        lone.run(
+            "user",
+            "oidc",
+            "set",
+            provider.url,
+            "--client-id",
+            CLIENT,
+            "--secret-file",
+            "-",
+            "--claim",
+            "preferred_username",
+            input=SECRET.encode(),
+        )
         assert signed_in_as("1", "demo") == "demo"
         lone.run("user", "rename", "demo", "globex")
         lone.run("user", "add", "demo", "--protocols", "all")

@@ -17,8 +17,23 @@ def test_every_client_uploads_into_the_start_directory(lone, tmp_path):
     key, known_hosts = lone.about["users"][0]["key"], lone.about["known_hosts"]
     lone.sftp("n1", f"put {source}\n")
     for option, target in (("-O", "scp1"), ("-O", "~/scp2"), ("-s", "scp3"), ("-s", "~/scp4")):
-        subprocess.run(["scp", option, "-F", "/dev/null", "-P", port, "-i", key, "-o",
-                        f"UserKnownHostsFile={known_hosts}", source, f"demo@{host}:{target}"], check=True)
+        subprocess.run(
+            [
+                "scp",
+                option,
+                "-F",
+                "/dev/null",
+                "-P",
+                port,
+                "-i",
+                key,
+                "-o",
+                f"UserKnownHostsFile={known_hosts}",
+                source,
+                f"demo@{host}:{target}",
+            ],
+            check=True,
+        )
     with ftplib_client(lone, "n1") as ftp:
         assert ftp.pwd() == "/home/demo"
         ftp.storbinary("STOR ftp1", io.BytesIO(b"content"))
@@ -26,11 +41,23 @@ def test_every_client_uploads_into_the_start_directory(lone, tmp_path):
         ftp.storbinary("STOR ~/ftp2", io.BytesIO(b"content"))
 
     async def without_asking_for_the_directory():
-        async with (asyncssh.connect(host, int(port), username="demo", client_keys=[key], known_hosts=known_hosts,
-                                     config=[], agent_path=None) as connection, connection.start_sftp_client() as sftp):
+        async with (
+            asyncssh.connect(
+                host, int(port), username="demo", client_keys=[key], known_hosts=known_hosts, config=[], agent_path=None
+            ) as connection,
+            connection.start_sftp_client() as sftp,
+        ):
             await sftp.put(source, "../../../outside")
             await sftp.rename("/outside", "renamed")
             return set(await sftp.listdir("/home/demo")) - {".", ".."}
 
     assert asyncio.run(without_asking_for_the_directory()) == {
-        "sftp", "scp1", "scp2", "scp3", "scp4", "ftp1", "ftp2", "renamed"}
+        "sftp",
+        "scp1",
+        "scp2",
+        "scp3",
+        "scp4",
+        "ftp1",
+        "ftp2",
+        "renamed",
+    }

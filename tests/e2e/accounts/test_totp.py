@@ -44,10 +44,30 @@ class Terminal:
         self._screen, theirs = pty.openpty()
         env = {name: value for name, value in os.environ.items() if "ASKPASS" not in name}
         self.process = subprocess.Popen(
-            ["sftp", "-P", port, "-F", "/dev/null", "-o", f"UserKnownHostsFile={cluster.about['known_hosts']}", "-o",
-             "StrictHostKeyChecking=yes", "-o", "IdentitiesOnly=yes", "-o", "IdentityAgent=none", *options,
-             f"{user}@{host}"], stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True, env=env,
-            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0))
+            [
+                "sftp",
+                "-P",
+                port,
+                "-F",
+                "/dev/null",
+                "-o",
+                f"UserKnownHostsFile={cluster.about['known_hosts']}",
+                "-o",
+                "StrictHostKeyChecking=yes",
+                "-o",
+                "IdentitiesOnly=yes",
+                "-o",
+                "IdentityAgent=none",
+                *options,
+                f"{user}@{host}",
+            ],
+            stdin=theirs,
+            stdout=theirs,
+            stderr=theirs,
+            start_new_session=True,
+            env=env,
+            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
+        )
         os.close(theirs)
         self.shown = ""
 
@@ -58,7 +78,7 @@ class Terminal:
             found = [(place, text) for text in texts if (place := self.shown.find(text)) >= 0]
             if found:
                 place, text = min(found)
-                self.shown = self.shown[place + len(text):]
+                self.shown = self.shown[place + len(text) :]
                 return text
             assert readable(self._screen, timeout_s=max(0, deadline - time.monotonic())), (texts, self.shown)
             try:
@@ -127,11 +147,19 @@ def test_logins_prompt_for_a_one_time_code_that_cannot_be_reused(shared_cluster:
         works(person)
     cluster.run("user", "totp", "disable", "totp-anna")
     assert cluster.sftp_with_password(n1, "pwd\n", PASSWORD, "totp-anna").returncode == 0
-    logins = [record["target"].split()[0] for user in ("totp-anna", "totp-bert")
-              for record in cluster.audit("--kind", "login", "--user", user)]
+    logins = [
+        record["target"].split()[0]
+        for user in ("totp-anna", "totp-bert")
+        for record in cluster.audit("--kind", "login", "--user", user)
+    ]
     assert logins == ["password+totp", "password", "publickey+totp"]
-    wait_for("the refusal's record", lambda: "one-time code used before" in [
-        record["outcome"] for record in cluster.audit("--user", "totp-anna", "--kind", "login_refused")])
+    wait_for(
+        "the refusal's record",
+        lambda: (
+            "one-time code used before"
+            in [record["outcome"] for record in cluster.audit("--user", "totp-anna", "--kind", "login_refused")]
+        ),
+    )
 
 
 def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_cluster: Cluster) -> None:
@@ -148,10 +176,16 @@ def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_clust
             for person in (one, other):
                 person.type(code)
             assert {person.expect("sftp> ", "Permission denied") for person in (one, other)} == {
-                "sftp> ", "Permission denied"}
+                "sftp> ",
+                "Permission denied",
+            }
         assert len(cluster.audit("--user", user, "--kind", "login")) == 1
-        wait_for("the other one in the audit log", lambda user=user: [  # type: ignore[misc]
-            record["outcome"] for record in cluster.audit("--user", user, "--kind", "login_refused")])
+        wait_for(
+            "the other one in the audit log",
+            lambda user=user: [  # type: ignore[misc]
+                record["outcome"] for record in cluster.audit("--user", user, "--kind", "login_refused")
+            ],
+        )
     for node in cluster.about["nodes"]:
         assert where(Path(node["data_dir"]), seed_of(secret)) == set(), "the seed is nowhere in the clear"
     for log in cluster.folder.rglob("*.log"):
@@ -160,15 +194,24 @@ def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_clust
 
 def get_in(host: Host, user: str, secret: str) -> bool:
     """By a client that knows nothing but passwords."""
+
     async def main() -> bool:
         try:
             connection = await asyncssh.connect(
-                "127.0.0.1", sftp_port(host), username=user, password=PASSWORD + code_of(secret), known_hosts=None,
-                config=None, client_keys=None, preferred_auth="password")
+                "127.0.0.1",
+                sftp_port(host),
+                username=user,
+                password=PASSWORD + code_of(secret),
+                known_hosts=None,
+                config=None,
+                client_keys=None,
+                preferred_auth="password",
+            )
         except asyncssh.PermissionDenied:
             return False
         connection.close()
         return True
+
     return asyncio.run(main())
 
 
@@ -181,8 +224,16 @@ def test_totp_seeds_survive_key_rotation_recovery_and_restore(hosts: Hosts, tmp_
     for user in ("ann", "bob", "cid"):
         assert hosts.run("user", "add", user, "--password-stdin", *here, input=PASSWORD.encode()).returncode == 0
         secrets[user] = str(hosts.json(first, "user", "totp", "enable", user)["secret"])
-    added = hosts.run("connection", "add", "bank", "ftps://acme@ftp.example.com", "--password-file", "-", *here,
-                      input=PASSWORD.encode())
+    added = hosts.run(
+        "connection",
+        "add",
+        "bank",
+        "ftps://acme@ftp.example.com",
+        "--password-file",
+        "-",
+        *here,
+        input=PASSWORD.encode(),
+    )
     assert added.returncode == 0  # its secrets are in the same vault as the seeds
     ring = first.data_dir / "keys" / "cluster.key"
     (before,) = KeyRing.load(ring).names()
@@ -211,8 +262,20 @@ def test_totp_seeds_survive_key_rotation_recovery_and_restore(hosts: Hosts, tmp_
     hosts.end(first, signal.SIGKILL)
 
     words = ["restore", str(backup), "--advertise", "127.0.0.1", "--listen", "127.0.0.1"]
-    kept = hosts._made("r", hosts.run(*words, "--data-dir", str(tmp_path / "r"), "--name", "r", *port_options(),
-                                      "--key-export", str(export), *with_pass))
+    kept = hosts._made(
+        "r",
+        hosts.run(
+            *words,
+            "--data-dir",
+            str(tmp_path / "r"),
+            "--name",
+            "r",
+            *port_options(),
+            "--key-export",
+            str(export),
+            *with_pass,
+        ),
+    )
     hosts.start(kept)
     hosts.wait_ready(kept)
     assert get_in(kept, "cid", secrets["cid"])

@@ -25,11 +25,33 @@ def openssh(cluster: Cluster, node: str, user: str, password: str, method: str, 
     askpass.write_text('#!/bin/sh\nprintf "%s\\n" "$TEST_PASSWORD"\n')
     askpass.chmod(0o700)
     return subprocess.run(
-        ["sftp", "-q", "-P", port, "-F", "/dev/null", "-o", f"PreferredAuthentications={method}", "-o",
-         "NumberOfPasswordPrompts=1", "-o", f"UserKnownHostsFile={cluster.about['known_hosts']}", f"{user}@{host}"],
-        input=b"pwd\n", capture_output=True, timeout=60, start_new_session=True,
-        env={**os.environ, "SSH_ASKPASS": str(askpass), "SSH_ASKPASS_REQUIRE": "force", "TEST_PASSWORD": password,
-             "DISPLAY": ":none"}).returncode
+        [
+            "sftp",
+            "-q",
+            "-P",
+            port,
+            "-F",
+            "/dev/null",
+            "-o",
+            f"PreferredAuthentications={method}",
+            "-o",
+            "NumberOfPasswordPrompts=1",
+            "-o",
+            f"UserKnownHostsFile={cluster.about['known_hosts']}",
+            f"{user}@{host}",
+        ],
+        input=b"pwd\n",
+        capture_output=True,
+        timeout=60,
+        start_new_session=True,
+        env={
+            **os.environ,
+            "SSH_ASKPASS": str(askpass),
+            "SSH_ASKPASS_REQUIRE": "force",
+            "TEST_PASSWORD": password,
+            "DISPLAY": ":none",
+        },
+    ).returncode
 
 
 def by_paramiko(cluster: Cluster, node: str, user: str, password: str, method: str) -> None:

@@ -82,8 +82,11 @@ class Bank:
     def certify(self, *options: str, authority: Path | None = None, key: Path | None = None) -> Path:
         """A certificate, as its file."""
         key = key or self.key
-        subprocess.run(["ssh-keygen", "-q", "-s", authority or self.authority, "-I", "laptop", *options, public(key)],
-                       check=True, capture_output=True)
+        subprocess.run(
+            ["ssh-keygen", "-q", "-s", authority or self.authority, "-I", "laptop", *options, public(key)],
+            check=True,
+            capture_output=True,
+        )
         return key.with_name(f"{key.name}-cert.pub")
 
     def verdicts(self, *options: str, key: Path | None = None) -> tuple[bool, bool]:
@@ -93,8 +96,9 @@ class Bank:
         command = self.cluster.sftp_command(node, *options, user=ME, key=str(key or self.key))
         there = [str(self.sshd.port) if word == command[command.index("-P") + 1] else word for word in command]
         there = [f"UserKnownHostsFile={self.sshd.known_hosts}" if "KnownHosts" in word else word for word in there]
-        ours, theirs = (subprocess.run(each, input=b"pwd\n", capture_output=True, timeout=60)
-                        for each in (command, there))
+        ours, theirs = (
+            subprocess.run(each, input=b"pwd\n", capture_output=True, timeout=60) for each in (command, there)
+        )
         for done in (ours, theirs):
             assert done.returncode == 0 or b"denied" in done.stderr or b"closed" in done.stderr, done.stderr
         return ours.returncode == 0, theirs.returncode == 0
@@ -121,10 +125,14 @@ CERTIFICATES: dict[str, tuple[list[str], str]] = {
     "from here": (["-n", ME, "-O", "source-address=192.0.2.0/24,127.0.0.0/8"], ""),
     "from elsewhere": (["-n", ME, "-O", "source-address=192.0.2.0/24"], "a certificate for other addresses"),
     "for SFTP alone": (["-n", ME, "-O", "force-command=internal-sftp"], ""),
-    "for another program": (["-n", ME, "-O", "force-command=/bin/false"],
-                            "a certificate with the option force-command"),
-    "with an unknown option": (["-n", ME, "-O", "critical:x@example.com=1"],
-                               "a certificate with the option x@example.com"),
+    "for another program": (
+        ["-n", ME, "-O", "force-command=/bin/false"],
+        "a certificate with the option force-command",
+    ),
+    "with an unknown option": (
+        ["-n", ME, "-O", "critical:x@example.com=1"],
+        "a certificate with the option x@example.com",
+    ),
 }
 
 
@@ -161,19 +169,30 @@ def test_certificates_of_an_unknown_or_removed_ca_are_refused(bank: Bank) -> Non
 
 def test_a_revoked_certificate_is_refused_on_every_node_at_once(bank: Bank) -> None:
     bank.certify("-n", ME, "-z", "4711")
-    for words, is_let_in in ((["--serial", "4711"], False), (["--serial", "4711", "--lift"], True),
-                             (["--key-id", "laptop"], False), (["--key-id", "laptop", "--lift"], True)):
+    for words, is_let_in in (
+        (["--serial", "4711"], False),
+        (["--serial", "4711", "--lift"], True),
+        (["--key-id", "laptop"], False),
+        (["--key-id", "laptop", "--lift"], True),
+    ):
         bank.cluster.run("user-ca", "revoke", "staff", *words)
         for node in bank.cluster.names:
             done = bank.cluster.sftp(node, "pwd\n", user=ME, key=str(bank.key), check=False)
             assert (done.returncode == 0) is is_let_in, (words, node)
 
 
-@pytest.mark.parametrize(("source", "is_first", "is_second"), [
-    ("127.0.0.2", False, True), ("127.0.0.0/8,!127.0.0.1", False, True), ("127.0.0.?", True, True),
-    ("192.0.2.0/24", False, False)])
+@pytest.mark.parametrize(
+    ("source", "is_first", "is_second"),
+    [
+        ("127.0.0.2", False, True),
+        ("127.0.0.0/8,!127.0.0.1", False, True),
+        ("127.0.0.?", True, True),
+        ("192.0.2.0/24", False, False),
+    ],
+)
 def test_a_key_is_accepted_only_from_the_addresses_in_its_from_option(
-        bank: Bank, source: str, is_first: bool, is_second: bool) -> None:
+    bank: Bank, source: str, is_first: bool, is_second: bool
+) -> None:
     key = make_key(bank.folder / f"from{len(os.listdir(bank.folder))}")
     line = bank.folder / "line"
     line.write_text(f'from="{source}",no-pty {public(key).read_text()}')
@@ -184,7 +203,8 @@ def test_a_key_is_accepted_only_from_the_addresses_in_its_from_option(
 
 
 def test_key_restrictions_use_the_client_address_of_a_relayed_connection(
-        cluster: ForkedCluster, tmp_path: Path) -> None:
+    cluster: ForkedCluster, tmp_path: Path
+) -> None:
     key = make_key(tmp_path / "key")
     cluster.run("user", "key", "add", "demo", str(public(key)), "--from", "127.0.0.2,2001:db8::/32")
     one, _, three = cluster.names
@@ -193,8 +213,9 @@ def test_key_restrictions_use_the_client_address_of_a_relayed_connection(
     login = cluster.audit("--kind", "login", "--user", "demo")[-1]
     assert login["address"].startswith("127.0.0.2:") and login["member"] == three
     assert cluster.sftp(one, "pwd\n", key=str(key), check=False).returncode != 0
-    refusals = wait_for("its record", lambda: cluster.audit(
-        "--kind", "login_refused", "--user", "demo", "--after", str(login["index"])))
+    refusals = wait_for(
+        "its record", lambda: cluster.audit("--kind", "login_refused", "--user", "demo", "--after", str(login["index"]))
+    )
     assert refusals[-1]["address"] == "127.0.0.1"
 
 

@@ -31,8 +31,15 @@ from tests.support.cluster.fixtures import Clusters
 
 EXAMPLES = tiers.scaled(2, 30)
 """For each route, right and wrong."""
-CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
-          negative_data_rejection, unsupported_method, *tiers.scaled([], [ignored_auth])]
+CHECKS = [
+    not_a_server_error,
+    status_code_conformance,
+    content_type_conformance,
+    response_schema_conformance,
+    negative_data_rejection,
+    unsupported_method,
+    *tiers.scaled([], [ignored_auth]),
+]
 """In the suite, tests/panel/test_guards.py asks each route without credentials."""
 
 
@@ -75,8 +82,14 @@ def test_generated_requests_get_valid_responses(silent_address: str, api: Any, s
             except Unsatisfiable:
                 continue
 
-            @settings(max_examples=EXAMPLES, derandomize=not tiers.IN_SOAK, deadline=None,
-                      suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
+            @settings(
+                max_examples=EXAMPLES,
+                derandomize=not tiers.IN_SOAK,
+                deadline=None,
+                suppress_health_check=list(HealthCheck),
+                database=None,
+                phases=[Phase.explicit, Phase.generate],
+            )
             @given(cases)
             def ask(case: Any) -> None:
                 is_valid = case.meta.generation.mode is GenerationMode.POSITIVE
@@ -104,10 +117,27 @@ def test_generated_requests_get_valid_responses(silent_address: str, api: Any, s
 def test_malformed_bodies_get_a_one_line_error_everywhere(api: Any) -> None:
     schema, headers, cluster = api
     host, port = cluster.node(cluster.names[0])["admin"].removeprefix("http://").rsplit(":", 1)
-    bodies = (b"{", b"\0", b"[]", b"null", b'"x"', b"1e999", b"\xff\xfe", b"[" * 50_000, b"9" * 5000, b'{"\\ud800": 1}',
-              b'{"name": NaN}', b'{"a":' * 20_000, b"x" * 300_000)
-    with_body = [(path, method) for path, methods in schema.raw_schema["paths"].items()
-                 for method, told in methods.items() if "requestBody" in told]
+    bodies = (
+        b"{",
+        b"\0",
+        b"[]",
+        b"null",
+        b'"x"',
+        b"1e999",
+        b"\xff\xfe",
+        b"[" * 50_000,
+        b"9" * 5000,
+        b'{"\\ud800": 1}',
+        b'{"name": NaN}',
+        b'{"a":' * 20_000,
+        b"x" * 300_000,
+    )
+    with_body = [
+        (path, method)
+        for path, methods in schema.raw_schema["paths"].items()
+        for method, told in methods.items()
+        if "requestBody" in told
+    ]
     assert len(with_body) >= 5
     for path, method in with_body:
         for body in bodies:

@@ -17,8 +17,9 @@ WORDS = "bench", "--sessions", "4", "--sizes", "4k:8,3m:1", "--duration", "3s", 
 def bench(cluster: Cluster, *words: object) -> subprocess.CompletedProcess[bytes]:
     """Runs the command as a fork, for the cases in which it measures nothing."""
     env = {**os.environ, "RAFTMFT_DATA_DIR": cluster.node("n1")["data_dir"]}
-    with forked.popen([*forked.RAFTMFT, "bench", *words], env=env, stdout=subprocess.PIPE,
-                      stderr=subprocess.PIPE) as process:
+    with forked.popen(
+        [*forked.RAFTMFT, "bench", *words], env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    ) as process:
         output = process.communicate()
     return subprocess.CompletedProcess(words, process.returncode, *output)
 
@@ -35,8 +36,10 @@ def names(cluster: Cluster) -> bytes:
 
 def accounts(cluster: Cluster) -> list[dict]:
     """Without their logins, and without their sessions, which end a moment after their clients."""
-    return [user | dict.fromkeys(("sessions", "last_login", "last_address"))
-            for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)]
+    return [
+        user | dict.fromkeys(("sessions", "last_login", "last_address"))
+        for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)
+    ]
 
 
 def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster, tmp_path: Path) -> None:
@@ -84,9 +87,11 @@ def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None
 
 def test_invalid_options_get_a_one_line_error(lone: Cluster, tmp_path: Path) -> None:
     (tmp_path / "a").write_text("{}")
-    for words, said in {("--user", "demo"): b"--user and --key together",
-                        ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",
-                        ("--sizes", "4k:x"): b"is not a valid weight",
-                        ("--cipher", "rot13"): b"rot13"}.items():
+    for words, said in {
+        ("--user", "demo"): b"--user and --key together",
+        ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",
+        ("--sizes", "4k:x"): b"is not a valid weight",
+        ("--cipher", "rot13"): b"rot13",
+    }.items():
         done = bench(lone, *words)
         assert done.returncode in (1, 2) and said in done.stderr and done.stderr.count(b"\n") == 1, done.stderr

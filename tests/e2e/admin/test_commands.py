@@ -83,10 +83,14 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
     cluster.pin(one, three)
     words = cluster.sftp_command(one)
     # ssh itself, as sftp does not look at its connection while it waits for a command
-    client = subprocess.Popen(["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F"):-1],
-                               "-s", words[-1], "sftp"],
-                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    client = subprocess.Popen(
+        ["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F") : -1], "-s", words[-1], "sftp"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     try:
+
         def sessions() -> list[dict[str, Any]]:
             return json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
 
@@ -107,7 +111,8 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
 
 
 def test_admin_tokens_their_roles_and_revocations_apply_on_every_node_immediately(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     token = tmp_path / "token"
     plain = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
 
@@ -118,8 +123,10 @@ def test_admin_tokens_their_roles_and_revocations_apply_on_every_node_immediatel
     for role, may in (("viewer", (0, 1, 1)), ("operator", (0, 0, 1)), ("admin", (0, 0, 0))):
         token.write_bytes(cluster.run("admin-token", "create", f"t-{role}", "--role", role).stdout)
         for node in cluster.names:
-            codes = tuple(ask(node, *words).returncode for words in (
-                ("user", "list"), ("user", "enable", "demo"), ("config", "set", "login.limit_s", "30")))
+            codes = tuple(
+                ask(node, *words).returncode
+                for words in (("user", "list"), ("user", "enable", "demo"), ("config", "set", "login.limit_s", "30"))
+            )
             assert codes == may, (role, node)
         assert f"t-{role}" in cluster.run("admin-token", "list").stdout.decode()
         cluster.run("admin-token", "revoke", f"t-{role}")
@@ -157,8 +164,10 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
     assert cluster.run("audit", "export").stdout.startswith(whole)
 
     data_dir = cluster.node(cluster.names[1])["data_dir"]
-    tail = forked.popen([*RAFTMFT, "audit", "tail", "-n", "0", "-f", "-o", "json", "--kind", "admin", "--data-dir",
-                         data_dir], stdout=subprocess.PIPE)
+    tail = forked.popen(
+        [*RAFTMFT, "audit", "tail", "-n", "0", "-f", "-o", "json", "--kind", "admin", "--data-dir", data_dir],
+        stdout=subprocess.PIPE,
+    )
     try:
         assert tail.stdout is not None
         got: list[bytes] = []
@@ -223,7 +232,10 @@ def test_user_commands_take_effect_on_every_node_immediately(shared_cluster: Clu
     assert may("se cret") == {True} and may("other") == {False}
     cluster.run("user", "set", "verbs", "--quota", "1.5KiB", "--max-sessions", "7", "--read-only")
     assert {key: show()[key] for key in ("quota_bytes", "max_sessions", "read_only")} == {
-        "quota_bytes": 1536, "max_sessions": 7, "read_only": True}
+        "quota_bytes": 1536,
+        "max_sessions": 7,
+        "read_only": True,
+    }
     assert cluster.sftp_with_password(two, "mkdir x\nbye\n", "se cret", "verbs").stderr
     cluster.run("user", "set", "verbs", "--read-write", "--quota", "0")
     key = tmp_path / "key"

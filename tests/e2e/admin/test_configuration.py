@@ -33,9 +33,13 @@ def test_apply_asks_to_confirm_losses_only_on_a_terminal(node, tmp_path):
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, typed + b"\x04")
-            with forked.popen([*forked.RAFTMFT, "apply", "-f", str(file), *words, "--data-dir",
-                               node.node("n1")["data_dir"]], stdin=terminal, stdout=subprocess.DEVNULL,
-                              stderr=subprocess.PIPE, text=True) as process:
+            with forked.popen(
+                [*forked.RAFTMFT, "apply", "-f", str(file), *words, "--data-dir", node.node("n1")["data_dir"]],
+                stdin=terminal,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                text=True,
+            ) as process:
                 return process.communicate()[1], process.returncode
         finally:
             os.close(keyboard)

@@ -26,8 +26,13 @@ def at_terminal(node, *words, typed=b""):
     keyboard, terminal = pty.openpty()
     try:
         os.write(keyboard, typed + b"\x04")
-        with forked.popen([*forked.RAFTMFT, *words, "--data-dir", node.node("n1")["data_dir"]], stdin=terminal,
-                          stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        with forked.popen(
+            [*forked.RAFTMFT, *words, "--data-dir", node.node("n1")["data_dir"]],
+            stdin=terminal,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
             shown = process.communicate()[1]
         return process.returncode, shown
     finally:
@@ -69,9 +74,15 @@ def test_a_script_is_not_asked_and_gets_json_and_one_line_errors(node, tmp_path)
 
 
 def test_every_command_that_removes_something_has_a_preview():
-    destroys_nothing = {("ban", "remove"), ("audit", "syslog", "remove"), ("admin", "oidc", "remove"),
-                        ("user", "oidc", "remove"),
-                        ("user-ca", "revoke"), ("backup", "target", "remove"), ("logo", "remove")}
+    destroys_nothing = {
+        ("ban", "remove"),
+        ("audit", "syslog", "remove"),
+        ("admin", "oidc", "remove"),
+        ("user", "oidc", "remove"),
+        ("user-ca", "revoke"),
+        ("backup", "target", "remove"),
+        ("logo", "remove"),
+    }
     removing = {words for words in LEAVES if words[-1] in ("remove", "drop", "revoke")}
     assert removing - destroys_nothing | {("file", "restore"), ("config", "set")} <= PREVIEWED
 

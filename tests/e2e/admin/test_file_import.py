@@ -47,9 +47,18 @@ def remote(cluster, node):
 
     async def session():
         host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-        async with (asyncssh.connect(host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]],
-                                     known_hosts=cluster.about["known_hosts"], config=[], agent_path=None) as ssh,
-                    ssh.start_sftp_client(path_encoding=None) as sftp):
+        async with (
+            asyncssh.connect(
+                host,
+                int(port),
+                username="demo",
+                client_keys=[cluster.about["users"][0]["key"]],
+                known_hosts=cluster.about["known_hosts"],
+                config=[],
+                agent_path=None,
+            ) as ssh,
+            ssh.start_sftp_client(path_encoding=None) as sftp,
+        ):
             return await walk(sftp, b"")
 
     return asyncio.run(session())

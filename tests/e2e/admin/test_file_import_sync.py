@@ -68,8 +68,18 @@ def test_every_difference_is_reported_previewed_and_applied(site):
     (tree / "now-link").symlink_to("keep")
     (tree / "mode").chmod(0o600)
 
-    gone = [*many, "gone", "gone/link", "old", "was-file", "was-directory", "was-directory/x", "now-link", "now-link/x",
-            "used/y"]
+    gone = [
+        *many,
+        "gone",
+        "gone/link",
+        "old",
+        "was-file",
+        "was-directory",
+        "was-directory/x",
+        "now-link",
+        "now-link/x",
+        "used/y",
+    ]
     kept = {"used": "kept", "used/x": "kept"}
     dry = site.run("--sync", "--dry-run")
     assert removals(site.run("--dry-run", code=1)) == removals(dry) == dict.fromkeys(gone, "pending") | kept
@@ -109,9 +119,13 @@ def test_a_sync_from_an_empty_source_needs_an_option_and_a_confirmation(site):
     words = site.words("--sync", "--allow-empty", "--data-dir", site.node.node("n1")["data_dir"])
     for answer, code, left in ((b"n\n", 130, {"x"}), (b"y\n", 0, set())):
         keyboard, terminal = pty.openpty()
-        with open(keyboard, "wb", 0) as keys, open(terminal, "rb"), forked.popen(
-                [*forked.RAFTMFT, *words], stdin=terminal, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-                text=True) as process:
+        with (
+            open(keyboard, "wb", 0) as keys,
+            open(terminal, "rb"),
+            forked.popen(
+                [*forked.RAFTMFT, *words], stdin=terminal, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+            ) as process,
+        ):
             keys.write(answer)
             shown = process.communicate()[1]
         assert "to remove: x" in shown and "restorable for 7 days" in shown

@@ -38,8 +38,10 @@ def test_json_lines_parse_and_hold_no_secret(clusters: Clusters) -> None:
     os.kill(worker, signal.SIGKILL)
     wait_for("the node to tell", lambda: b"starting another" in log.read_bytes())
     # The first worker was a fork, whose command line does not show its arguments.
-    wait_for("another worker that logs JSON", lambda: any(
-        b"--log-format\0json" in command_line(pid) for pid in workers_of(cluster.pid(name))))
+    wait_for(
+        "another worker that logs JSON",
+        lambda: any(b"--log-format\0json" in command_line(pid) for pid in workers_of(cluster.pid(name))),
+    )
     lines = log.read_bytes().rpartition(b"\n")[0].splitlines()  # the last one may be in the writing
     assert len(lines) >= 2
     for line in lines:
@@ -54,7 +56,7 @@ def test_json_lines_parse_and_hold_no_secret(clusters: Clusters) -> None:
 def test_each_operation_has_one_line_with_its_id_and_raft_index(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.names[0]
     (tmp_path / "f").write_bytes(b"x" * 3_000_000)
-    cluster.sftp(name, f"mkdir oplog\nput {tmp_path / 'f'} \"oplog/a b\"\nrename \"oplog/a b\" oplog/c\nrm oplog/c\n")
+    cluster.sftp(name, f'mkdir oplog\nput {tmp_path / "f"} "oplog/a b"\nrename "oplog/a b" oplog/c\nrm oplog/c\n')
 
     def lines() -> dict[str, str]:
         texts = [log.read_text() for log in cluster.folder.glob("*.log")]
@@ -69,7 +71,9 @@ def test_each_operation_has_one_line_with_its_id_and_raft_index(cluster: Cluster
     for event, line in told.items():
         fields = re.fullmatch(
             rf"{event} op=([0-9a-f]+\.\d+) session=\d+ user=demo address=127\.0\.0\.1:\d+ path=.* index=(\d+) "
-            r"outcome=ok ms=[0-9.]+", line)
+            r"outcome=ok ms=[0-9.]+",
+            line,
+        )
         assert fields, line
         if event in kinds:
             assert indexes[int(fields[2])] == kinds[event], line
@@ -97,8 +101,12 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> No
     size = old.stat().st_size
     os.kill(worker, signal.SIGKILL)
     # Until it has executed the worker's program, a new child has the command line of the forked node.
-    (other,) = wait_for("another worker", lambda: [
-        child for child in workers_of(pid) if child != worker and WORKER_MODULE.encode() in command_line(child)])
+    (other,) = wait_for(
+        "another worker",
+        lambda: [
+            child for child in workers_of(pid) if child != worker and WORKER_MODULE.encode() in command_line(child)
+        ],
+    )
     assert Path(f"/proc/{other}/fd/2").resolve() == log, "a worker that starts later has the new file"
     wait_for("the node to tell", lambda: "starting another" in log.read_text())
     assert old.stat().st_size == size and cluster.pid(name) == pid
@@ -130,8 +138,10 @@ def test_no_log_contains_a_secret_after_logins_of_every_kind(talkative: Cluster,
         cluster.sftp(name, "mkdir by-key\nrmdir by-key\n")
         assert cluster.sftp(name, "ls\n", key=str(tmp_path / "other"), check=False).returncode
         url = cluster.node(name)["admin"]
-        asked = [urllib.request.Request(f"{url}/api/v1/users", headers={"authorization": f"Bearer {shown}"})
-                 for shown in (token, "forged-token-value")]
+        asked = [
+            urllib.request.Request(f"{url}/api/v1/users", headers={"authorization": f"Bearer {shown}"})
+            for shown in (token, "forged-token-value")
+        ]
         with urllib.request.urlopen(asked[0], timeout=60) as answer:
             assert answer.status == 200
         with pytest.raises(urllib.error.HTTPError):
@@ -140,12 +150,25 @@ def test_no_log_contains_a_secret_after_logins_of_every_kind(talkative: Cluster,
     logs = b"".join(log.read_bytes() for log in cluster.folder.glob("*.log"))
     for control in (b": login ", b"user=eve", b"user=nobody", b"outcome=permission"):
         assert control in logs, f"the logs do not tell of {control!r}: there is nothing to search"
-    key_bodies = [line for file in (demo["key"], tmp_path / "other") for line in Path(file).read_bytes().splitlines()
-                  if line and not line.startswith(b"-----")]
+    key_bodies = [
+        line
+        for file in (demo["key"], tmp_path / "other")
+        for line in Path(file).read_bytes().splitlines()
+        if line and not line.startswith(b"-----")
+    ]
     cluster_keys = [(Path(node["data_dir"]) / "keys" / "cluster.key").read_bytes() for node in cluster.about["nodes"]]
-    secrets = [demo["password"].encode(), token.encode(), token.rpartition(".")[2].encode(), b"eves own passphrase",
-               b"a wrong passphrase", b"for nobody at all", b"forged-token-value", b"$argon2", b"PRIVATE KEY",
-               *key_bodies]
+    secrets = [
+        demo["password"].encode(),
+        token.encode(),
+        token.rpartition(".")[2].encode(),
+        b"eves own passphrase",
+        b"a wrong passphrase",
+        b"for nobody at all",
+        b"forged-token-value",
+        b"$argon2",
+        b"PRIVATE KEY",
+        *key_bodies,
+    ]
     for key in cluster_keys:
         secrets += [key, key.hex().encode(), base64.b64encode(key)]
     assert len(key_bodies) >= 6 and all(len(secret) >= 6 for secret in secrets)

@@ -22,6 +22,10 @@ def test_lost_protections_degrade_the_status_but_the_node_stays_ready(lone):
     assert lone.run("status", "--wait", "ready").returncode == 0
 
     lone.run("config", "set", "replicas", "2")
-    assert {"raftmft_rules_broken 2.0", "raftmft_inspection_rules_broken 1.0", "raftmft_copies_kept 1.0",
-            "raftmft_copies_configured 2.0"} <= set(metrics(lone))
+    assert {
+        "raftmft_rules_broken 2.0",
+        "raftmft_inspection_rules_broken 1.0",
+        "raftmft_copies_kept 1.0",
+        "raftmft_copies_configured 2.0",
+    } <= set(metrics(lone))
     assert b"1 copy instead of the configured 2" in lone.run("doctor", check=False).stdout

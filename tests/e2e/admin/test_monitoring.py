@@ -42,7 +42,8 @@ class Collector(BaseHTTPRequestHandler):
         assert self.path == "/v1/traces"
         request = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["content-length"])))
         self.server.spans.extend(
-            span for one in request.resource_spans for scope in one.scope_spans for span in scope.spans)
+            span for one in request.resource_spans for scope in one.scope_spans for span in scope.spans
+        )
         self.send_response_only(200)
         self.end_headers()
 
@@ -61,8 +62,11 @@ def node(collector, clusters):
     """It sends traces, and speaks TLS on loopback, by a certificate of its own for want of the site's."""
     lone = clusters(1, start=False)
     settings = lone.folder / "n1/raftmft.toml"
-    settings.write_text(settings.read_text() + 'admin_certificate = "missing.pem"\n'
-                        + f'traces_endpoint = "http://127.0.0.1:{collector.server_port}"\n')
+    settings.write_text(
+        settings.read_text()
+        + 'admin_certificate = "missing.pem"\n'
+        + f'traces_endpoint = "http://127.0.0.1:{collector.server_port}"\n'
+    )
     return lone.start()
 
 
@@ -83,8 +87,9 @@ def scrape(node):
 
 
 def counts(node):
-    return {name: float(value)
-            for name, value in re.findall(r"(?m)^raftmft_(\w+_(?:count|total)\S*) (.*)", scrape(node))}
+    return {
+        name: float(value) for name, value in re.findall(r"(?m)^raftmft_(\w+_(?:count|total)\S*) (.*)", scrape(node))
+    }
 
 
 def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(node, tmp_path):
@@ -100,19 +105,27 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
             wait_for("the upload", lambda: b"/slow" in node.run("file", "list", "--uploading").stdout)
         finally:
             client.kill()
-    wanted = {f'upload_duration_seconds_count{{result="{result}"}}': 1
-              for result in ("ok", "refused", "failed", "interrupted")}
-    wanted |= {'download_duration_seconds_count{result="ok"}': 1, 'logins_total{result="ok"}': 2,
-               'logins_total{result="refused"}': 1}
-    wanted |= {f'client_failures_total{{kind="upload_failed",reason="{reason}"}}': 1
-               for reason in ("not_found", "quota", "connection_lost")}
+    wanted = {
+        f'upload_duration_seconds_count{{result="{result}"}}': 1
+        for result in ("ok", "refused", "failed", "interrupted")
+    }
+    wanted |= {
+        'download_duration_seconds_count{result="ok"}': 1,
+        'logins_total{result="ok"}': 2,
+        'logins_total{result="refused"}': 1,
+    }
+    wanted |= {
+        f'client_failures_total{{kind="upload_failed",reason="{reason}"}}': 1
+        for reason in ("not_found", "quota", "connection_lost")
+    }
     before = wait_for("the counts", lambda: wanted.items() <= (seen := counts(node)).items() and seen)
     assert min(before[name] for name in ("operations_total", "commit_duration_seconds_count")) > 5
     (worker,) = workers_of(node.pid("n1"))
     os.kill(worker, 9)
     wait_for("another worker", lambda: node.sftp("n1", "ls\n", check=False).returncode == 0)
-    after = wait_for("its report", lambda: (seen := counts(node))["operations_total"] > before["operations_total"]
-                     and seen)
+    after = wait_for(
+        "its report", lambda: (seen := counts(node))["operations_total"] > before["operations_total"] and seen
+    )
     assert all(after[name] >= value for name, value in before.items())
 
 
@@ -129,15 +142,27 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
 
     (node.folder / "large").write_bytes(bytes(1 << 20))
     node.sftp("n1", f"put {__file__} traced\nput {node.folder}/large large\nls\n")
-    wait_for("the spans", lambda: chains() >= {
-        ("sftp close", "fs.publish", "raft commit"), ("sftp opendir", "fs.list", "raft read"), ("sftp write",),
-        ("sftp close", "fs.put", "raft commit"), ("sftp readdir",)})
+    wait_for(
+        "the spans",
+        lambda: (
+            chains()
+            >= {
+                ("sftp close", "fs.publish", "raft commit"),
+                ("sftp opendir", "fs.list", "raft read"),
+                ("sftp write",),
+                ("sftp close", "fs.put", "raft commit"),
+                ("sftp readdir",),
+            }
+        ),
+    )
     assert not any(span.status.code for span in collector.spans if span.name == "sftp readdir")
 
 
 def test_optional_libraries_are_not_imported_at_startup():
-    names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.server.process, raftmft.worker.main\n"
-                                     "print(*sys.modules)"], text=True).split()
+    names = subprocess.check_output(
+        [sys.executable, "-c", "import sys, raftmft.server.process, raftmft.worker.main\nprint(*sys.modules)"],
+        text=True,
+    ).split()
     assert "trio" in names and not {"opentelemetry", "authlib", "requests", "segno"} & set(names)
 
 
@@ -181,8 +206,10 @@ def test_prometheus_scrapes_over_verified_tls_and_has_data_for_every_chart(node,
     subprocess.run([program("promtool"), "check", "metrics"], input=text, text=True, check=True)
     assert set(re.findall(r"raftmft_\w+", str(ALERTS))) <= set(re.findall(r"(?m)^\w+", text))
     config = yaml.safe_load((RULES / "prometheus.yml").read_text())
-    config["scrape_configs"][0] |= {"scrape_interval": "2s", "static_configs": [
-        {"targets": [node.node("n1")["admin"].removeprefix("http://")]}]}
+    config["scrape_configs"][0] |= {
+        "scrape_interval": "2s",
+        "static_configs": [{"targets": [node.node("n1")["admin"].removeprefix("http://")]}],
+    }
     (tmp_path / "prometheus.yml").write_text(json.dumps(config))
     for file in (RULES / "alerts.yml", node.folder / "n1/keys/ca.crt"):
         shutil.copy(file, tmp_path)
@@ -195,8 +222,15 @@ def test_prometheus_scrapes_over_verified_tls_and_has_data_for_every_chart(node,
         except OSError:
             return None
 
-    with subprocess.Popen([program("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data",
-                           f"--web.listen-address=127.0.0.1:{port}"], cwd=tmp_path) as prometheus:
+    with subprocess.Popen(
+        [
+            program("prometheus"),
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            f"--web.listen-address=127.0.0.1:{port}",
+        ],
+        cwd=tmp_path,
+    ) as prometheus:
         try:
             for panel in json.loads((ROOT / "deploy/grafana/raftmft.json").read_text())["panels"]:
                 for target in panel["targets"]:
@@ -223,8 +257,9 @@ def terminal(node, line):
         return seen.decode()
 
     env = {name: value for name, value in os.environ.items() if name.startswith(forked.READ_AT_START)}
-    with forked.popen([*RAFTMFT, *line.split(), "--data-dir", node.folder / "n1"], stdout=theirs,
-                      env={**env, "TERM": "xterm"}) as process:
+    with forked.popen(
+        [*RAFTMFT, *line.split(), "--data-dir", node.folder / "n1"], stdout=theirs, env={**env, "TERM": "xterm"}
+    ) as process:
         os.close(theirs)
         try:
             yield read
@@ -233,8 +268,19 @@ def terminal(node, line):
             os.close(ours)
 
 
-@pytest.mark.parametrize("line", ["status", "member list", "cert list", "hostkey list", "config list", "user list",
-                                  "user key list demo", "audit query --limit 30"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "status",
+        "member list",
+        "cert list",
+        "hostkey list",
+        "config list",
+        "user list",
+        "user key list demo",
+        "audit query --limit 30",
+    ],
+)
 def test_a_table_fits_80_columns_with_its_fingerprints_whole(used_node, line):
     with terminal(used_node, line) as read:
         shown = re.sub(r"\x1b\[\d+m", "", read())

@@ -27,10 +27,31 @@ def cluster(module_clusters, peer):
     introduce(cluster, "acme", peer)
     cluster.run("config", "set", "rules.allowed_hosts", "127.0.0.1")
     for name, timeout in (("patient", "1h"), ("hasty", "1s")):
-        cluster.run("connection", "add", name, peer.url, "--as2-partner", "acme", "--as2-mdn", "async",
-                    "--as2-mdn-timeout", timeout)
-        cluster.run("rule", "add", name, "--on", "upload", "--names", f"*.{name}", "--do", f"push connection={name}",
-                    "--do", "delete")
+        cluster.run(
+            "connection",
+            "add",
+            name,
+            peer.url,
+            "--as2-partner",
+            "acme",
+            "--as2-mdn",
+            "async",
+            "--as2-mdn-timeout",
+            timeout,
+        )
+        cluster.run(
+            "rule",
+            "add",
+            name,
+            "--on",
+            "upload",
+            "--names",
+            f"*.{name}",
+            "--do",
+            f"push connection={name}",
+            "--do",
+            "delete",
+        )
     return cluster
 
 
@@ -56,6 +77,7 @@ def inbox(cluster):
 
 def latest(cluster, rule, field, text):
     """Waits until a field of the rule's latest event contains a text."""
+
     def find():
         listed = cluster.run("event", "list", "--rule", rule, "-o", "json", check=False, node=cluster.running()[0])
         return [one for one in json.loads(listed.stdout or "[]")[:1] if text in one[field]]
@@ -114,8 +136,17 @@ def test_an_mdn_is_posted_only_to_the_configured_url_with_a_matching_connections
     latest(cluster, ":mdn", "error", "401")
     wait_for("attention", lambda: "retrying-events" in cluster.attention()[0])
     inbox.status = 200
-    cluster.run("connection", "add", "login", f"http://us@127.0.0.1:{inbox.server_port}/as2", "--as2-partner", "acme",
-                "--password-file", "-", input=b"secret")
+    cluster.run(
+        "connection",
+        "add",
+        "login",
+        f"http://us@127.0.0.1:{inbox.server_port}/as2",
+        "--as2-partner",
+        "acme",
+        "--password-file",
+        "-",
+        input=b"secret",
+    )
     latest(cluster, ":mdn", "state", "done")
     assert [one.header("authorization") for one in inbox.mdns] == ["", "Basic dXM6c2VjcmV0"]
     assert peer.judge(inbox.mdns[-1]) == "processed" and peer.mdns.empty()
@@ -123,8 +154,17 @@ def test_an_mdn_is_posted_only_to_the_configured_url_with_a_matching_connections
 
 def test_a_backlog_tries_a_wrong_password_only_once(cluster, inbox):
     inbox.status = 401
-    cluster.run("connection", "add", "wrong", f"http://us@127.0.0.1:{inbox.server_port}/as2", "--as2-partner", "acme",
-                "--password-file", "-", input=b"wrong")
+    cluster.run(
+        "connection",
+        "add",
+        "wrong",
+        f"http://us@127.0.0.1:{inbox.server_port}/as2",
+        "--as2-partner",
+        "acme",
+        "--password-file",
+        "-",
+        input=b"wrong",
+    )
     cluster.run("rule", "add", "wrong", "--on", "upload", "--names", "*.wrong", "--do", "push connection=wrong")
     for name in "abc":
         upload(cluster, f"{name}.wrong")

@@ -74,8 +74,11 @@ def test_an_mdn_is_signed_with_the_certificate_that_the_message_names(site, peer
 
         message = peer.build("damaged", b"")
         in_key = message.body.index(b"\x04\x82\x01\x00") + 4
-        reply = post(as2_url(site), message._replace(
-            body=message.body[:in_key] + b"\xff" * 8 + message.body[in_key + 8:]), site.ca)
+        reply = post(
+            as2_url(site),
+            message._replace(body=message.body[:in_key] + b"\xff" * 8 + message.body[in_key + 8 :]),
+            site.ca,
+        )
         mdn = parse_mdn(RawMdn(header_map(reply.headers.items()), reply.body))
         assert "authentication-failed" in mdn.disposition
         verify_mdn(mdn, [x509.load_pem_x509_certificate(used["pem"].encode())], legacy_algorithms=False)

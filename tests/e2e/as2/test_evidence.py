@@ -54,8 +54,18 @@ def exported(site, message, folder, *options):
 
 
 def forward(site, name, *actions):
-    site.run("rule", "add", name, "--on", "upload", "--names", name, "--results", "private",
-             *(f"--do={action}" for action in actions))
+    site.run(
+        "rule",
+        "add",
+        name,
+        "--on",
+        "upload",
+        "--names",
+        name,
+        "--results",
+        "private",
+        *(f"--do={action}" for action in actions),
+    )
 
 
 def confirmed(site, name):
@@ -87,8 +97,19 @@ def test_previews_say_that_the_content_outlives_its_file(site, peer):
 
 
 def test_the_timeline_of_a_file_in_a_batch_has_only_its_own_message(site, peer):
-    site.run("rule", "add", "batch", "--on", "upload", "--names", "part*", "--batch-marker", "end",
-             "--do", "push connection=acme to={{name}}.out")
+    site.run(
+        "rule",
+        "add",
+        "batch",
+        "--on",
+        "upload",
+        "--names",
+        "part*",
+        "--batch-marker",
+        "end",
+        "--do",
+        "push connection=acme to={{name}}.out",
+    )
     first, *_ = (receive(site, peer, name, b"the same") for name in ("part1", "part2", "end"))
     confirmed(site, "part2.out")
     steps = ask(site, "transfer", "show", first["transfer"])["timeline"]
@@ -117,8 +138,19 @@ def test_a_retry_in_base64_keeps_the_message_id_and_has_valid_evidence(site, tmp
     with running_peer(LIBAS2, tmp_path, "TEXT") as partner:
         introduce(site, "text", partner)
         site.run("connection", "add", "text", partner.url, "--as2-partner", "text", "--as2-oaep")
-        site.run("rule", "add", "text", "--on", "upload", "--names", "text", "--attempts", "1",
-                 "--do", "push connection=text")
+        site.run(
+            "rule",
+            "add",
+            "text",
+            "--on",
+            "upload",
+            "--names",
+            "text",
+            "--attempts",
+            "1",
+            "--do",
+            "push connection=text",
+        )
         receive(site, partner, "text", content)
         (event,) = wait_for("the refusal", lambda: ask(site, "event", "list", "--rule", "text", "--failed"))
         site.run("connection", "set", "text", "--as2-base64")
@@ -144,8 +176,18 @@ def test_content_is_withheld_until_it_has_passed_inspection(site, peer, tmp_path
         scanner.may_answer = threading.Event()
         threading.Thread(target=scanner.serve_forever, args=(0.05,), daemon=True).start()
         try:
-            site.run("rule", "add", "scan", "--on", "inspect", "--hold", "--names", "*.doc",
-                     "--do", f"icap url=icap://127.0.0.1:{scanner.server_address[1]}/scan timeout=5m")
+            site.run(
+                "rule",
+                "add",
+                "scan",
+                "--on",
+                "inspect",
+                "--hold",
+                "--names",
+                "*.doc",
+                "--do",
+                f"icap url=icap://127.0.0.1:{scanner.server_address[1]}/scan timeout=5m",
+            )
             good, bad = receive(site, peer, "good.doc", b"clean"), receive(site, peer, "bad.doc", b"a sneeze")
             assert good["content"] == "uninspected"
             scanner.may_answer.set()
@@ -165,8 +207,12 @@ def test_packed_signatures_prove_a_copy_after_the_content_has_expired(site, peer
     message = peer.build("filler", b"")
     with ThreadPoolExecutor(4) as pool:
         for number in range(PACK_PROOFS // 2):
-            pool.submit(post, as2_url(site), message._replace(
-                headers=message.headers | {"Message-ID": f"<{number}@example.com>"}), site.ca)
+            pool.submit(
+                post,
+                as2_url(site),
+                message._replace(headers=message.headers | {"Message-ID": f"<{number}@example.com>"}),
+                site.ca,
+            )
     wait_for("a pack", lambda: site.status()["as2_evidence_bytes"])
     site.run("config", "set", "as2.keep_content_s", "90d")
     folder = exported(site, first, tmp_path)

@@ -24,13 +24,21 @@ from tests.support.tiers import scaled
 EVERY_CASE = [
     (implementation, Terms(signing, encryption, compress, *mdn))
     for implementation, signing, encryption, compress, mdn in itertools.product(
-        (PYAS2LIB, LIBAS2), ("", "sha1", "sha256", "sha384", "sha512"),
-        ("", "3des", "aes128-cbc", "aes192-cbc", "aes256-cbc"), (False, True),
-        [("", False), *itertools.product(("sync", "async"), (False, True))])
-    if not (implementation == LIBAS2 and compress)]  # libas2 has no compression
-SOME_CASES = [(PYAS2LIB, Terms()), (PYAS2LIB, Terms("sha1", "3des", compress=True, mdn="async")),
-              (PYAS2LIB, Terms("", "", signed_mdn=False)), (LIBAS2, Terms()),
-              (LIBAS2, Terms("sha512", "", mdn="async"))]
+        (PYAS2LIB, LIBAS2),
+        ("", "sha1", "sha256", "sha384", "sha512"),
+        ("", "3des", "aes128-cbc", "aes192-cbc", "aes256-cbc"),
+        (False, True),
+        [("", False), *itertools.product(("sync", "async"), (False, True))],
+    )
+    if not (implementation == LIBAS2 and compress)
+]  # libas2 has no compression
+SOME_CASES = [
+    (PYAS2LIB, Terms()),
+    (PYAS2LIB, Terms("sha1", "3des", compress=True, mdn="async")),
+    (PYAS2LIB, Terms("", "", signed_mdn=False)),
+    (LIBAS2, Terms()),
+    (LIBAS2, Terms("sha512", "", mdn="async")),
+]
 NUMBERS = itertools.count()
 
 pytestmark = pytest.mark.parametrize(("implementation", "terms"), scaled(SOME_CASES, EVERY_CASE), ids=str)
@@ -39,8 +47,10 @@ pytestmark = pytest.mark.parametrize(("implementation", "terms"), scaled(SOME_CA
 @pytest.fixture(scope="module")
 def peers(tmp_path_factory) -> Iterator[dict[str, Peer]]:
     with ExitStack() as stack:
-        yield {name: stack.enter_context(running_peer(name, tmp_path_factory.mktemp(name), name.upper()))
-               for name in (PYAS2LIB, LIBAS2)}
+        yield {
+            name: stack.enter_context(running_peer(name, tmp_path_factory.mktemp(name), name.upper()))
+            for name in (PYAS2LIB, LIBAS2)
+        }
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +61,19 @@ def site(module_clusters, peers: dict[str, Peer]) -> Cluster:
     for name, peer in peers.items():
         introduce(cluster, name, peer, "--allow-unsigned", "--allow-unencrypted", "--legacy-algorithms")
         cluster.run("connection", "add", name, peer.url, "--as2-partner", name)
-        cluster.run("rule", "add", name, "--on", "upload", "--names", f"for-{name}-*", "--attempts", "1",
-                    "--do", f"push connection={name}")
+        cluster.run(
+            "rule",
+            "add",
+            name,
+            "--on",
+            "upload",
+            "--names",
+            f"for-{name}-*",
+            "--attempts",
+            "1",
+            "--do",
+            f"push connection={name}",
+        )
     return cluster
 
 
@@ -102,11 +123,17 @@ def test_we_send_a_file(site: Cluster, peer: Peer, implementation: str, terms: T
 
 
 def options_of(implementation: str, terms: Terms) -> list[str]:
-    return ["--as2-signing", terms.signing or "none", "--as2-mdn", terms.mdn or "none",
-            "--as2-encryption", terms.encryption.replace("3des", "3des-cbc") or "none",
-            "--as2-compress" if terms.compress else "--no-as2-compress",
-            "--as2-signed-mdn" if terms.signed_mdn else "--as2-unsigned-mdn",
-            *(["--as2-oaep", "--as2-base64"] if implementation == LIBAS2 else [])]
+    return [
+        "--as2-signing",
+        terms.signing or "none",
+        "--as2-mdn",
+        terms.mdn or "none",
+        "--as2-encryption",
+        terms.encryption.replace("3des", "3des-cbc") or "none",
+        "--as2-compress" if terms.compress else "--no-as2-compress",
+        "--as2-signed-mdn" if terms.signed_mdn else "--as2-unsigned-mdn",
+        *(["--as2-oaep", "--as2-base64"] if implementation == LIBAS2 else []),
+    ]
 
 
 def cms(data: bytes, *options: str | Path) -> bytes:
@@ -131,8 +158,9 @@ def verified(mime: bytes, peer: Peer, folder: Path) -> bytes:
 def opened_by_openssl(message: Entity, peer: Peer, folder: Path) -> bytes:
     mime = mime_of(message)
     if peer.terms.encryption:
-        mime = cms(body_of(mime), "-decrypt", "-inform", "DER", "-inkey", peer.key_file,
-                   "-recip", peer.certificate_file)
+        mime = cms(
+            body_of(mime), "-decrypt", "-inform", "DER", "-inkey", peer.key_file, "-recip", peer.certificate_file
+        )
     if peer.terms.compress:  # Debian's OpenSSL is built without zlib
         outer, _ = decode(body_of(mime), rfc5652.ContentInfo())
         compressed, _ = decode(outer["content"], rfc3274.CompressedData())

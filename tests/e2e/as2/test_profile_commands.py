@@ -21,17 +21,25 @@ def test_both_certificates_decrypt_until_the_old_one_is_removed(lone, tmp_path):
         peer.their_certificate = encrypted_to
         mdn = post(re.search(r"Our URL +(\S+)", sheet)[1], peer.build("order.edi", b"order"), lone.ca)
         (tmp_path / "signer").write_text(signed_by)
-        report = subprocess.run(["openssl", "cms", "-verify", "-noverify", "-nointern", "-certfile", "signer"],
-                                input=f"Content-Type: {mdn.header('Content-Type')}\r\n\r\n".encode() + mdn.body,
-                                cwd=tmp_path, check=True, capture_output=True).stdout.decode()
+        report = subprocess.run(
+            ["openssl", "cms", "-verify", "-noverify", "-nointern", "-certfile", "signer"],
+            input=f"Content-Type: {mdn.header('Content-Type')}\r\n\r\n".encode() + mdn.body,
+            cwd=tmp_path,
+            check=True,
+            capture_output=True,
+        ).stdout.decode()
         return re.search(r"Disposition: .*?; *(\S+)", report)[1]
 
-    for line in ("req -x509 -newkey rsa:2048 -noenc -subj /CN=new -addext keyUsage=keyCertSign,digitalSignature "
-                 "-keyout key -out crt", "pkcs12 -export -legacy -in crt -inkey key -passout pass:secret -out new.pfx"):
+    for line in (
+        "req -x509 -newkey rsa:2048 -noenc -subj /CN=new -addext keyUsage=keyCertSign,digitalSignature "
+        "-keyout key -out crt",
+        "pkcs12 -export -legacy -in crt -inkey key -passout pass:secret -out new.pfx",
+    ):
         subprocess.run(["openssl", *line.split()], cwd=tmp_path, check=True, capture_output=True)
     enable_as2(lone)
-    old_id, new_id = certificate("add", "--certificate-file", str(tmp_path / "new.pfx"), "--passphrase-file", "-",
-                                 input=b"secret\n")
+    old_id, new_id = certificate(
+        "add", "--certificate-file", str(tmp_path / "new.pfx"), "--passphrase-file", "-", input=b"secret\n"
+    )
     with running_peer(PYAS2LIB, tmp_path) as peer:
         add_partner(lone, "acme", peer.id, peer.certificate_file)
         sheet = lone.run("as2", "partner", "sheet", "acme").stdout.decode()

@@ -45,8 +45,15 @@ def partner(cluster, name, *options):
 
 
 def message(cluster, name="order", content=b"ISA*00", *, sender="ACME", to=OUR_ID, mdn=SYNC, **changes):
-    protection = Protection(**{"signer": key_pair("partner"), "digest": "sha256", "recipient": cluster.recipient,
-                               "cipher": "aes256-cbc", **changes})
+    protection = Protection(
+        **{
+            "signer": key_pair("partner"),
+            "digest": "sha256",
+            "recipient": cluster.recipient,
+            "cipher": "aes256-cbc",
+            **changes,
+        }
+    )
     writer = MessageWriter(MessageHeaders(sender, to, new_message_id(), mdn), name, "application/edi-x12", protection)
     writer.measure(content)
     return Entity(writer.prepare().headers, b"".join([*writer.feed(content), *writer.finish()]))
@@ -57,9 +64,10 @@ def head(entity, *more, line="POST /as2", without=""):
 
 
 def chunked(entity):
-    pieces = [entity.body[at:at + 4000] for at in range(0, len(entity.body), 4000)]
+    pieces = [entity.body[at : at + 4000] for at in range(0, len(entity.body), 4000)]
     return head(entity, "Transfer-Encoding: chunked", without="Content-Length") + b"".join(
-        b"%x\r\n%s\r\n" % (len(piece), piece) for piece in [*pieces, b""])
+        b"%x\r\n%s\r\n" % (len(piece), piece) for piece in [*pieces, b""]
+    )
 
 
 def connect(cluster, source="127.0.0.1"):
@@ -115,7 +123,8 @@ FORMS = {
     "http-1.0": lambda one: head(one).replace(b"HTTP/1.1", b"HTTP/1.0") + one.body,
     "folded": lambda one: head(one).replace(b"; ", b";\r\n\t") + one.body,
     "authorization": lambda one: head(one, "Authorization: Basic YTpi") + one.body,
-    "slash": lambda one: head(one, line="POST /as2/?partner=acme") + one.body}
+    "slash": lambda one: head(one, line="POST /as2/?partner=acme") + one.body,
+}
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -137,14 +146,24 @@ def test_the_route_exists_only_while_as2_is_on(cluster):
 def test_failures_inside_an_encrypted_message_look_alike_except_to_the_administrator(cluster):
     partner(cluster, "alike", "--max-size", "1M")
     good = message(cluster, sender="ALIKE")
-    damaged = [good._replace(body=good.body[:at] + bytes([good.body[at] ^ 255]) + good.body[at + 1:])
-               for at in (250, len(good.body) - 17)]  # the encrypted key, and the padding
-    wrong = [message(cluster, sender="ALIKE", **changes) for changes in (
-        {"signer": None}, {"signer": key_pair("other")}, {"recipient": key_pair("other").certificate},
-        {"digest": "sha1"}, {"content": bytes(2 << 20), "compress": True})]
+    damaged = [
+        good._replace(body=good.body[:at] + bytes([good.body[at] ^ 255]) + good.body[at + 1 :])
+        for at in (250, len(good.body) - 17)
+    ]  # the encrypted key, and the padding
+    wrong = [
+        message(cluster, sender="ALIKE", **changes)
+        for changes in (
+            {"signer": None},
+            {"signer": key_pair("other")},
+            {"recipient": key_pair("other").certificate},
+            {"digest": "sha1"},
+            {"content": bytes(2 << 20), "compress": True},
+        )
+    ]
     mdns = [mdn_of(send(cluster, one)) for one in damaged + wrong]
     assert {(one.disposition, one.text, one.mic) for one in mdns} == {
-        ("processed/error: authentication-failed", UNVERIFIED, None)}
+        ("processed/error: authentication-failed", UNVERIFIED, None)
+    }
     await_refusals(cluster, "alike", "must sign", "maximum size")
     assert not cluster.audit("--kind", "login", "--user", "alike")
     assert mdn_of(send(cluster, good)).disposition == "processed"
@@ -194,10 +213,13 @@ def test_the_refusal_of_a_verified_message_arrives_in_the_way_that_the_sender_re
 def test_wrong_ids_and_addresses_get_one_unsigned_answer_before_the_body(cluster):
     partner(cluster, "far")
     cluster.run("user", "set", "far", "--networks", "127.0.0.9")
-    mdns = [mdn_of(send(cluster, head(message(cluster, sender=sender, to=to))))
-            for sender, to in (("FAR", OUR_ID), (OUR_ID, "FAR"), ("far", OUR_ID), ("NOBODY", OUR_ID))]
+    mdns = [
+        mdn_of(send(cluster, head(message(cluster, sender=sender, to=to))))
+        for sender, to in (("FAR", OUR_ID), (OUR_ID, "FAR"), ("far", OUR_ID), ("NOBODY", OUR_ID))
+    ]
     assert {(one.disposition, one.signature) for one in mdns} == {
-        ("processed/error: unknown-trading-relationship", None)}
+        ("processed/error: unknown-trading-relationship", None)
+    }
     await_refusals(cluster, "far", "from this address", "are swapped", "must be 'FAR'")
     with gateway(cluster) as dmz:
         through_gateway = send(dmz.front, message(cluster, content=LARGE, sender="FAR"), "127.0.0.9")
@@ -257,8 +279,10 @@ def test_a_message_is_not_stored_under_terms_that_were_withdrawn_while_it_arrive
 def test_stalled_senders_at_other_addresses_do_not_block_a_partner(cluster):
     large = message(cluster, "unblocked", LARGE)
     with ExitStack() as stack:
-        stalled = [stack.enter_context(connect(cluster, f"127.0.1.{1 + number // PLACES_OF_ADDRESS}"))
-                   for number in range(PLACES)]
+        stalled = [
+            stack.enter_context(connect(cluster, f"127.0.1.{1 + number // PLACES_OF_ADDRESS}"))
+            for number in range(PLACES)
+        ]
         for connection in stalled:
             connection.sendall(head(large, "Expect: 100-continue"))
             assert b" 100 " in connection.recv(100)
@@ -269,7 +293,7 @@ def test_stalled_senders_at_other_addresses_do_not_block_a_partner(cluster):
 
 
 def test_many_messages_at_once_wait_for_their_turn(cluster):
-    messages = [message(cluster, f"many-{number}", LARGE[:number * 1000]) for number in range(100)]
+    messages = [message(cluster, f"many-{number}", LARGE[: number * 1000]) for number in range(100)]
     with ThreadPoolExecutor(len(messages)) as pool:
         assert set(pool.map(lambda one: mdn_of(send(cluster, one)).disposition, messages)) == {"processed"}
 

@@ -42,19 +42,34 @@ class Flow:
         cluster.run("connection", "add", self.name, url, "--as2-partner", "acme")
 
     def start(self, *before: str, **files: bytes) -> None:
-        self.cluster.run("rule", "add", self.name, "--on", "upload", "--names", f"{self.name}.*", *before,
-                         "--do", f"push connection={self.name}", "--do", "delete")
+        self.cluster.run(
+            "rule",
+            "add",
+            self.name,
+            "--on",
+            "upload",
+            "--names",
+            f"{self.name}.*",
+            *before,
+            "--do",
+            f"push connection={self.name}",
+            "--do",
+            "delete",
+        )
         for suffix, content in files.items():
             (path := self._folder / f"{self.name}.{suffix}").write_bytes(content)
             self.cluster.sftp(self.cluster.names[-1], f"put {path}\n")
 
     def ask(self, *words: str) -> Any:
-        return json.loads(self.cluster.run(*words, "-o", "json", check=False, node=self.cluster.running()[0]).stdout
-                          or "[]")
+        return json.loads(
+            self.cluster.run(*words, "-o", "json", check=False, node=self.cluster.running()[0]).stdout or "[]"
+        )
 
     def event(self, state: str) -> dict[str, Any]:
-        return wait_for(f"a {state} event", lambda: [
-            one for one in self.ask("event", "list", "--rule", self.name)[:1] if one["state"] == state])[0]
+        return wait_for(
+            f"a {state} event",
+            lambda: [one for one in self.ask("event", "list", "--rule", self.name)[:1] if one["state"] == state],
+        )[0]
 
     def has_file(self) -> bool:
         return self.name in str(self.cluster.sftp(self.cluster.running()[0], "ls\n").stdout)
@@ -80,8 +95,16 @@ def test_a_refused_file_is_kept_and_its_retry_has_the_same_id(flow: Flow, peer: 
     assert "--as2-encryption to what the partner requires" in event["error"] and flow.has_file()
     assert "failed-events" in flow.cluster.attention()[0]
 
-    flow.cluster.run("connection", "set", flow.name, "--as2-encryption", "aes256-cbc", "--as2-compress",
-                     "--as2-content-type", "application/octet-stream; version=2")
+    flow.cluster.run(
+        "connection",
+        "set",
+        flow.name,
+        "--as2-encryption",
+        "aes256-cbc",
+        "--as2-compress",
+        "--as2-content-type",
+        "application/octet-stream; version=2",
+    )
     flow.cluster.run("event", "retry", str(event["id"]))
     flow.event("done")
     first, second = message_ids(peer)
@@ -137,17 +160,28 @@ def test_a_connection_test_delivers_a_file_only_on_request(flow: Flow, peer: Pee
 
 
 def test_a_connection_test_delivers_nothing_to_a_partner_that_does_not_know_gcm(
-        flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(peer, "terms", Terms(signing="", encryption=""))
     flow.cluster.run("connection", "set", flow.name, "--as2-encryption", "aes256-gcm")
     assert flow.test()["ok"] and peer.received.get().error
 
 
 def test_a_connection_test_fails_without_a_signed_refusal(
-        flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     receive = peer.receive
-    monkeypatch.setattr(peer, "receive", lambda message: receive(message._replace(headers={
-        name: value for name, value in message.headers.items() if not name.endswith("Notification-Options")})))
+    monkeypatch.setattr(
+        peer,
+        "receive",
+        lambda message: receive(
+            message._replace(
+                headers={
+                    name: value for name, value in message.headers.items() if not name.endswith("Notification-Options")
+                }
+            )
+        ),
+    )
     assert "not signed" in flow.test()["error"]
     flow.cluster.run("connection", "set", flow.name, "--url", peer.mdn_url, "--as2-mdn", "async")
     assert "no MDN" in flow.test()["error"]
@@ -161,11 +195,32 @@ def test_a_connection_test_explains_the_mismatches_with_raftmft_as_partner(flow:
     assert (report := flow.test())["failed_step"] == "verify"
     run("connection", "set", flow.name, "--fingerprint", report["presented"])
     assert f"from '{OUR_ID}' to 'FAR'" in flow.test()["error"]
-    run("as2", "partner", "add", IDENTITY, "--id", OUR_ID, "--identity", "far", "--user", "far", "--certificate-file",
-        "-", input=our_certificate(flow.cluster).encode())
+    run(
+        "as2",
+        "partner",
+        "add",
+        IDENTITY,
+        "--id",
+        OUR_ID,
+        "--identity",
+        "far",
+        "--user",
+        "far",
+        "--certificate-file",
+        "-",
+        input=our_certificate(flow.cluster).encode(),
+    )
     assert flow.test()["failed_step"] == "mdn"
-    run("as2", "partner", "certificate", "add", "far", "--certificate-file", "-",
-        input=run("as2", "identity", "certificate", "export", "far").stdout)
+    run(
+        "as2",
+        "partner",
+        "certificate",
+        "add",
+        "far",
+        "--certificate-file",
+        "-",
+        input=run("as2", "identity", "certificate", "export", "far").stdout,
+    )
     assert flow.test()["ok"] and "both sides' certificates" in flow.test("--send-test-file")["error"]
     fingerprint = flow.ask("as2", "identity", "show", "far")["certificates"][0]["fingerprint"]
     run("as2", "partner", "certificate", "activate", "far", fingerprint)
@@ -182,7 +237,8 @@ def test_a_job_refuses_the_connection(flow: Flow) -> None:
 
 
 def test_another_member_repeats_the_message_of_one_that_died_before_the_mdn(
-        flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     receive, has_arrived, is_killed = peer.receive, threading.Event(), threading.Event()
 
     def held(message: Any) -> Any:

@@ -44,8 +44,17 @@ def scanner(cluster):
         server.may_answer, where = SimpleNamespace(wait=lambda _: None), f"127.0.0.1:{server.server_address[1]}"
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         cluster.run("config", "set", "rules.allowed_hosts", where)
-        cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--do",
-                    f"icap url=icap://{where}/scan timeout=5m")
+        cluster.run(
+            "rule",
+            "add",
+            "scan",
+            "--on",
+            "inspect",
+            "--names",
+            "*.doc",
+            "--do",
+            f"icap url=icap://{where}/scan timeout=5m",
+        )
         yield server
         server.shutdown()
 
@@ -69,8 +78,9 @@ def download(cluster, pattern, folder):
 
 
 @pytest.mark.parametrize(("size", "compress"), [(900, False), (900, True), (2_200_000, True)])
-def test_a_message_that_reaches_all_members_at_once_is_stored_once(cluster, peer, tmp_path, monkeypatch, size,
-                                                                   compress):
+def test_a_message_that_reaches_all_members_at_once_is_stored_once(
+    cluster, peer, tmp_path, monkeypatch, size, compress
+):
     monkeypatch.setattr(peer, "terms", Terms(compress=compress))
     name, data = f"once-{size}-{compress}", os.urandom(size) + b"."
     replies = send_at_once(cluster, [peer.build(name, data)] * 6)
@@ -107,8 +117,10 @@ def test_a_refused_message_can_be_sent_again(cluster, peer):
     assert peer.judge(send(cluster, message)) == "processed"
 
 
-@pytest.mark.parametrize(("change", "undo", "reason"), [
-    ("disable", "enable", b"disabled"), ("set --protocols sftp", "set --protocols all", b"protocol not allowed")])
+@pytest.mark.parametrize(
+    ("change", "undo", "reason"),
+    [("disable", "enable", b"disabled"), ("set --protocols sftp", "set --protocols all", b"protocol not allowed")],
+)
 def test_no_mdn_denies_a_stored_message_whose_user_may_no_longer_log_in(cluster, peer, change, undo, reason):
     send(cluster, message := peer.build("earlier", b"order"))
     cluster.run("user", *change.split(), "acme")

@@ -22,8 +22,23 @@ def test_audit_packs_are_copied_to_new_members_and_included_in_backups(hosts: Ho
         return host
 
     def restore(name: str, file: Path, *more: str):
-        return hosts.run("restore", str(file), "--data-dir", str(tmp_path / name), "--name", name, "--new-host-key",
-                         "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options(), "-o", "json", *more)
+        return hosts.run(
+            "restore",
+            str(file),
+            "--data-dir",
+            str(tmp_path / name),
+            "--name",
+            name,
+            "--new-host-key",
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *port_options(),
+            "-o",
+            "json",
+            *more,
+        )
 
     def lacking() -> int:
         backup.unlink(missing_ok=True)
@@ -51,7 +66,7 @@ def test_audit_packs_are_copied_to_new_members_and_included_in_backups(hosts: Ho
     hosts.end(b, signal.SIGKILL)
 
     whole = ready(hosts._made("whole", restore("whole", backup)))
-    assert hosts.json_lines(whole, "audit", "export")[:len(before)] == before
+    assert hosts.json_lines(whole, "audit", "export")[: len(before)] == before
     assert "--renew" in refused(run(whole, "audit", "checkpoint"))
     hosts.json(whole, "audit", "key", "--renew")
     assert hosts.json(whole, *verify)["ok"]

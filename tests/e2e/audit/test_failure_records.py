@@ -34,16 +34,21 @@ def test_failures_clients_and_last_logins_are_recorded(lone: Cluster, tmp_path: 
         assert session["client"].startswith("SSH-2.0-AsyncSSH")
         lone.run("sessions", "kill", str(session["id"]))
         await sftp.connection.wait_closed()
+
     asyncio.run(scp_and_kill())
 
     wait_for("the last record", lambda: lone.audit("--kind", "upload_failed", "--path", "/cut.csv"))
     records = lone.audit("--user", "demo")
     failures = [record for record in records if record["kind"] in FAILURE_KINDS]
     assert [(one["kind"], one["path"], Failure.parse(one["outcome"]).reason) for one in failures] == [
-        ("upload_failed", "/a.exe", "name not allowed"), ("upload_failed", "/big.csv", "too large"),
-        ("operation_failed", "/no", "not found"), ("upload_failed", "/scp.exe", "name not allowed"),
-        ("upload_failed", "/scp.csv", "too large"), ("download_failed", "/no.csv", "not found"),
-        ("upload_failed", "/cut.csv", "connection lost")]
+        ("upload_failed", "/a.exe", "name not allowed"),
+        ("upload_failed", "/big.csv", "too large"),
+        ("operation_failed", "/no", "not found"),
+        ("upload_failed", "/scp.exe", "name not allowed"),
+        ("upload_failed", "/scp.csv", "too large"),
+        ("download_failed", "/no.csv", "not found"),
+        ("upload_failed", "/cut.csv", "connection lost"),
+    ]
     assert [failures[at]["size"] for at in (1, 4, 6)] == [700_000, 700_000, 5]
     clients = [record for record in records if record["kind"] == "client"]
     assert clients[-2]["target"].startswith("SSH-2.0-OpenSSH") and clients[-2]["session"] == failures[0]["session"]

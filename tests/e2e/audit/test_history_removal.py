@@ -14,17 +14,24 @@ from tests.support.cluster.hosts import Host, Hosts, port_options, refused
 OPTION = "audit.delete_after_s"
 
 
-@pytest.mark.timings({
-    "core.retention.audit_expiry.DELAY_MS": 0, "core.retention.audit_expiry.MIN_MARK_INTERVAL_MS": 200,
-    "features.audit.packer.MAX_REST_S": 0.01, "features.transfers.service.FIRST_PASS_RECORDS": 1})
+@pytest.mark.timings(
+    {
+        "core.retention.audit_expiry.DELAY_MS": 0,
+        "core.retention.audit_expiry.MIN_MARK_INTERVAL_MS": 200,
+        "features.audit.packer.MAX_REST_S": 0.01,
+        "features.transfers.service.FIRST_PASS_RECORDS": 1,
+    }
+)
 def test_history_is_removed_and_the_rest_verifies_everywhere(hosts: Hosts, tmp_path: Path) -> None:
     def run(host: Host, *words: str):
         return hosts.run(*words, "--data-dir", str(host.data_dir))
 
     def by_keepers(host: Host, *words: str) -> None:
         admin = f"http://127.0.0.1:{load(host.data_dir).admin_port}"
-        answers = [hosts.run(*words, "-o", "json", "--admin", admin, "--admin-token-file", str(tmp_path / keeper))
-                   for keeper in ("one", "two")]
+        answers = [
+            hosts.run(*words, "-o", "json", "--admin", admin, "--admin-token-file", str(tmp_path / keeper))
+            for keeper in ("one", "two")
+        ]
         assert [json.loads(done.stdout)["done"] for done in answers] == [False, True]
 
     def transfers(host: Host) -> list[dict]:
@@ -66,11 +73,23 @@ def test_history_is_removed_and_the_rest_verifies_everywhere(hosts: Hosts, tmp_p
         hosts.end(host, signal.SIGKILL)
 
     restored = Host("r", tmp_path / "r")
-    hosts.json(restored, "restore", str(tmp_path / "backup"), "--name", "r", "--new-host-key",
-               "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options())
+    hosts.json(
+        restored,
+        "restore",
+        str(tmp_path / "backup"),
+        "--name",
+        "r",
+        "--new-host-key",
+        "--advertise",
+        "127.0.0.1",
+        "--listen",
+        "127.0.0.1",
+        *port_options(),
+    )
     hosts.start(restored)
     wait_for("the restored log to verify", lambda: b"retention has removed" in run(restored, "audit", "verify").stdout)
     assert [one["id"] for one in transfers(restored)] == [new["id"]]
     hosts.json(restored, "audit", "export", "--file", str(tmp_path / "file"))
-    assert hosts.json(restored, "audit", "verify",
-                      *(f"--{name}={tmp_path / name}" for name in ("file", "checkpoint", "key")))["removed"]
+    assert hosts.json(
+        restored, "audit", "verify", *(f"--{name}={tmp_path / name}" for name in ("file", "checkpoint", "key"))
+    )["removed"]

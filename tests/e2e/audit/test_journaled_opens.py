@@ -17,8 +17,10 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.power import ForkedPoweredCluster, why_not
 from tests.support.process_tree import workers_of
 
-pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings({
-    "node.services.reads.RECORD_DELAY_S": 1e6, "node.services.reads.READ_END_DELAY_S": 1e6})]
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.timings({"node.services.reads.RECORD_DELAY_S": 1e6, "node.services.reads.READ_END_DELAY_S": 1e6}),
+]
 
 
 def test_downloads_survive_a_killed_worker_a_power_cut_and_a_rejoin(clusters: Clusters) -> None:

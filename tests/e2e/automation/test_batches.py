@@ -18,8 +18,27 @@ def shown(cluster, *words):
 def test_repeated_batches_deliver_the_archive_before_the_marker_and_appear_in_timelines(cluster, tmp_path):
     push, server = push_to_itself(cluster, "out/")
     cluster.run("config", "set", "rules.allowed_hosts", server)
-    cluster.run("rule", "add", "r", "--on", "upload", "--path", "in", "--names", "*.xml", "--batch-marker", "*.done",
-                "--results", "private", "--do", "zip", "--do", f"{push} overwrite=yes", "--do", "delete")
+    cluster.run(
+        "rule",
+        "add",
+        "r",
+        "--on",
+        "upload",
+        "--path",
+        "in",
+        "--names",
+        "*.xml",
+        "--batch-marker",
+        "*.done",
+        "--results",
+        "private",
+        "--do",
+        "zip",
+        "--do",
+        f"{push} overwrite=yes",
+        "--do",
+        "delete",
+    )
     cluster.sftp("n1", "mkdir in\nmkdir out\n")
     for day in (1, 2):
         (data := tmp_path / "data").write_text(str(day))
@@ -43,7 +62,10 @@ def test_repeated_batches_deliver_the_archive_before_the_marker_and_appear_in_ti
     cluster.run("event", "close", "3")
     events(cluster, "r", *["done"] * 3)
     assert [(one["file"], one["marker"]) for one in shown(cluster, "event", "show", "1")["files"]] == [
-        ("/demo/in/a.xml", False), ("/demo/in/b.xml", False), ("/demo/in/all.done", True)]
+        ("/demo/in/a.xml", False),
+        ("/demo/in/b.xml", False),
+        ("/demo/in/all.done", True),
+    ]
 
     cluster.run("user", "set", "demo", "--quota", "100K")
     (large := tmp_path / "large").write_bytes(bytes(200_000))

@@ -64,15 +64,24 @@ def test_a_rule_pushes_through_a_connection(node: Cluster, each_partner: Partner
     assert f"is used by rule {name}" in failure(node, "connection", "remove", name)
 
     (transfer,) = as_json(node, "transfer", "list", "--name", file.name)["transfers"]
-    for words in (("rule", "test", name, "--event", str(event_of(node, name)["id"])),
-                  ("transfer", "show", str(transfer["id"]))):
+    for words in (
+        ("rule", "test", name, "--event", str(event_of(node, name)["id"])),
+        ("transfer", "show", str(transfer["id"])),
+    ):
         assert f"{each_partner.address} (connection {name})" in node.run(*words).stdout.decode(), words
 
 
 def test_an_edited_connection_applies_to_the_next_attempt(node: Cluster, vsftpd: Vsftpd, tmp_path: Path) -> None:
     first, second = on_vsftpd(vsftpd), on_vsftpd(vsftpd)
-    node.run("connection", "add", "edited", first.arguments[0], "--password-file", "-",
-             input=f"{vsftpd.password}\r\n".encode())
+    node.run(
+        "connection",
+        "add",
+        "edited",
+        first.arguments[0],
+        "--password-file",
+        "-",
+        input=f"{vsftpd.password}\r\n".encode(),
+    )
     (file := tmp_path / "edited.bin").write_bytes(b"content")
     upload_for_push(node, "edited", file)
     assert wait_for("a failure", lambda: event_of(node, "edited")["error"]).startswith("connection edited: ")

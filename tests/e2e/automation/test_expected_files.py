@@ -15,11 +15,33 @@ def test_a_miss_fires_once_across_a_failover_and_a_late_upload_resolves_it(clust
     cluster.wait_upgraded()
     leader = cluster.leader()
     survivor = next(name for name in cluster.names if name != leader)
-    cluster.run("rule", "add", "alert", "--on", "file-missed", "--on", "file-late", "--user", "demo",
-                "--do", "command run=/bin/true")
+    cluster.run(
+        "rule",
+        "add",
+        "alert",
+        "--on",
+        "file-missed",
+        "--on",
+        "file-late",
+        "--user",
+        "demo",
+        "--do",
+        "command run=/bin/true",
+    )
     (tmp_path / "holidays.txt").write_text("2099-01-01 New Year\n", encoding="utf-16")
-    cluster.run("expect", "add", "orders", "--user", "demo", "--names", "orders-*.csv", "--schedule", "0 0 29 2 *",
-                "--holiday-file", str(tmp_path / "holidays.txt"))
+    cluster.run(
+        "expect",
+        "add",
+        "orders",
+        "--user",
+        "demo",
+        "--names",
+        "orders-*.csv",
+        "--schedule",
+        "0 0 29 2 *",
+        "--holiday-file",
+        str(tmp_path / "holidays.txt"),
+    )
 
     def has_near_deadline():
         soon = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)

@@ -38,7 +38,8 @@ def receiver():
 
 
 def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_fixed(
-        cluster, sftp_partner, ftps_partner, s3_partner, receiver, tmp_path):
+    cluster, sftp_partner, ftps_partner, s3_partner, receiver, tmp_path
+):
     def shown(*words):
         return json.loads(cluster.run(*words, "-o", "json").stdout)
 
@@ -63,8 +64,12 @@ def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_
     with Tinyproxy(tmp_path / "proxy") as proxy:
         proxy.password_file.write_text("stale")
         for name in cluster.names:
-            add_settings(cluster, name, **(proxy.settings if name == bad else programs),
-                         directories=[str(share if name == bad else nas)])
+            add_settings(
+                cluster,
+                name,
+                **(proxy.settings if name == bad else programs),
+                directories=[str(share if name == bad else nas)],
+            )
             if name != bad:  # so that no session is relayed to it
                 cluster.run("member", "set-mode", name, "standby")
         restart(*cluster.names)
@@ -72,10 +77,15 @@ def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_
         cluster.run("connection", "add", "bank", *ftps_partner.arguments)
         cluster.run("connection", "add", "nas", str(share))
         cluster.run("rule", "add", "scan", "--on", "inspect", "--do", f"command run={scanner}")
-        for name, action in {"hook": f"webhook url={hook}/{{{{name}}}}", "program": f"command run={scanner}",
-                             "bank": "push connection=bank", "nas": "push connection=nas"}.items():
-            jobs.call("POST", "rules", {"name": name, "on": ["upload"], "names": "*.csv", "attempts": 1,
-                                        "actions": [action]})
+        for name, action in {
+            "hook": f"webhook url={hook}/{{{{name}}}}",
+            "program": f"command run={scanner}",
+            "bank": "push connection=bank",
+            "nas": "push connection=nas",
+        }.items():
+            jobs.call(
+                "POST", "rules", {"name": name, "on": ["upload"], "names": "*.csv", "attempts": 1, "actions": [action]}
+            )
         (file := tmp_path / "data").write_bytes(b"content")
         cluster.sftp(bad, "".join(f"put {file} {name}\n" for name in names))
         wait_for("the events", lambda: [one["state"] != "waiting" for one in shown("event", "list")] == [True] * 12)
@@ -86,19 +96,34 @@ def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_
 
         sftp_partner.put("fetched", b"x")
         cluster.run("connection", "add", "shop", *sftp_partner.arguments)
-        jobs.call("POST", "jobs", {"name": "shop", "connection": "shop", "user": "demo", "to": "/shop",
-                                   "stable_for_s": 0})
+        jobs.call(
+            "POST", "jobs", {"name": "shop", "connection": "shop", "user": "demo", "to": "/shop", "stable_for_s": 0}
+        )
         jobs.start("shop")
         assert not jobs.finish("shop")["error"] and jobs.published("shop") == digests({"fetched": b"x"})
-        cluster.run("backup", "target", "add", "cloud", s3_partner.minio.target().location.url,
-                    "--s3-credential-process", keys.command, "--passphrase-file",
-                    str(private_file(tmp_path / "pass", "correct horse battery staple\n")),
-                    node=min(set(cluster.names) - {bad}))
+        cluster.run(
+            "backup",
+            "target",
+            "add",
+            "cloud",
+            s3_partner.minio.target().location.url,
+            "--s3-credential-process",
+            keys.command,
+            "--passphrase-file",
+            str(private_file(tmp_path / "pass", "correct horse battery staple\n")),
+            node=min(set(cluster.names) - {bad}),
+        )
         cluster.run("backup", "run", "cloud")
 
-        causes = {f"webhook {hook}": "proxy", f"program {scanner}": "does not allow", "connection bank": "proxy",
-                  "connection nas": "no marker", "connection shop": "proxy", "scanner of rule scan": "does not allow",
-                  "backup target cloud": "credential process"}
+        causes = {
+            f"webhook {hook}": "proxy",
+            f"program {scanner}": "does not allow",
+            "connection bank": "proxy",
+            "connection nas": "no marker",
+            "connection shop": "proxy",
+            "scanner of rule scan": "does not allow",
+            "backup target cloud": "credential process",
+        }
         wait_for("the checks", lambda: set(failures()) == {(bad, service) for service in causes})
         assert all(causes[service] in error for (_, service), error in failures().items())
         (entry,) = [one for one in shown("status")["attention"] if one["kind"] == "local-failures"]
@@ -131,8 +156,11 @@ def test_audit_records_reach_a_receiver_that_refuses_the_leader(cluster, tmp_pat
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        Jobs(cluster).call("PUT", "audit/syslog", {"address": f"127.0.0.1:{server.server_address[1]}", "after": 0,
-                                                   "ca": CA.cert_pem.bytes().decode()})
+        Jobs(cluster).call(
+            "PUT",
+            "audit/syslog",
+            {"address": f"127.0.0.1:{server.server_address[1]}", "after": 0, "ca": CA.cert_pem.bytes().decode()},
+        )
         wait_for("the report", lambda: f"{leader} cannot use the syslog" in cluster.run("status").stdout.decode())
         cluster.run("group", "add", "latecomers")
         wait_for("the record", lambda: b"latecomers" in received)

@@ -29,11 +29,32 @@ def test_the_same_bad_name_fails_twice_and_its_correction_releases_the_marker(cl
     common = ("--on", "upload", "--order", "sender", "--on-failure", "move to=errors/")
     with Mailbox() as mailbox:
         mailbox.set_up(cluster)
-        cluster.run("rule", "add", "unpack", *common, "--names", "*.zip", "--do", "unzip to=work/", "--do", "delete",
-                    "--on-failure", "mail to=ops@example.org")
+        cluster.run(
+            "rule",
+            "add",
+            "unpack",
+            *common,
+            "--names",
+            "*.zip",
+            "--do",
+            "unzip to=work/",
+            "--do",
+            "delete",
+            "--on-failure",
+            "mail to=ops@example.org",
+        )
         cluster.run("rule", "add", "deliver", *common, "--names", "!*.zip", "--do", "move to=/demo/out/")
-        cluster.run("rule", "add", "alert", "--on", "action-failed", "--names", "*.done",
-                    "--do", "mail to=all@example.org body='{{failed_rule}}: {{error}}'")
+        cluster.run(
+            "rule",
+            "add",
+            "alert",
+            "--on",
+            "action-failed",
+            "--names",
+            "*.done",
+            "--do",
+            "mail to=all@example.org body='{{failed_rule}}: {{error}}'",
+        )
         cluster.settle()
         for _ in range(2):
             send(__file__)

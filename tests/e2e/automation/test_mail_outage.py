@@ -13,8 +13,19 @@ from tests.support.rules.action_world import CA_PEM
 def test_a_stale_password_is_tried_once_and_the_queue_survives_its_member(cluster, tmp_path):
     def set_password(password):
         (tmp_path / "password").write_text(password)
-        cluster.run("mail", "set", "--tls", "starttls", "--ca-file", str(tmp_path / "ca"), "--user", "files",
-                    "--password-file", str(tmp_path / "password"), node=cluster.running()[0])
+        cluster.run(
+            "mail",
+            "set",
+            "--tls",
+            "starttls",
+            "--ca-file",
+            str(tmp_path / "ca"),
+            "--user",
+            "files",
+            "--password-file",
+            str(tmp_path / "password"),
+            node=cluster.running()[0],
+        )
 
     def messages():
         return json.loads(cluster.run("event", "list", "--rule", ":mail", "-o", "json").stdout)

@@ -30,8 +30,19 @@ def test_work_moves_to_the_member_that_has_the_mount(cluster: Cluster, tmp_path:
     report = jobs.run("connection", "test", "nas").decode()
     assert re.search(rf"n1 +skipped +n1 does not allow .*works from {follower}\.", report, re.DOTALL), report
     jobs.run("rule", "add", "on", "--on", "upload", "--attempts", "1", "--do", "push connection=nas to=in/")
-    jobs.call("POST", "jobs", {"name": "nas", "connection": "nas", "user": "demo", "from": "out", "to": "/nas",
-                               "stable_for_s": 0, "after": "delete"})
+    jobs.call(
+        "POST",
+        "jobs",
+        {
+            "name": "nas",
+            "connection": "nas",
+            "user": "demo",
+            "from": "out",
+            "to": "/nas",
+            "stable_for_s": 0,
+            "after": "delete",
+        },
+    )
     jobs.start("nas")
     assert not jobs.finish("nas")["error"]
     assert jobs.published("nas") == digests(files) and not list((nas / "out").iterdir())
@@ -57,9 +68,23 @@ def test_a_member_whose_mount_is_read_only_uses_no_attempt_and_is_named(cluster:
         add_settings(cluster, name, directories=[str(nas)])
     cluster.kill("n1", "n2")
     cluster.restart("n2")
-    cluster.restarted.append(subprocess.Popen(
-        ["unshare", "--mount", "sh", "-c", 'mount --bind -o ro "$0" "$0" && exec "$@"', nas,
-         *RAFTMFT, "node", "--data-dir", cluster.node("n1")["data_dir"]], start_new_session=True))
+    cluster.restarted.append(
+        subprocess.Popen(
+            [
+                "unshare",
+                "--mount",
+                "sh",
+                "-c",
+                'mount --bind -o ro "$0" "$0" && exec "$@"',
+                nas,
+                *RAFTMFT,
+                "node",
+                "--data-dir",
+                cluster.node("n1")["data_dir"],
+            ],
+            start_new_session=True,
+        )
+    )
     cluster.wait_ready("n1", "n2")
     cluster.settle()
     cluster.run("connection", "add", "nas", str(nas))

@@ -16,9 +16,12 @@ LARGE = 400_000
 
 
 def stored_bytes(cluster):
-    return max(float(line.split()[-1]) for name in cluster.running()
-               for line in Client(cluster.node(name)["data_dir"], None).get("/metrics").splitlines()
-               if line.startswith("raftmft_chunk_bytes"))
+    return max(
+        float(line.split()[-1])
+        for name in cluster.running()
+        for line in Client(cluster.node(name)["data_dir"], None).get("/metrics").splitlines()
+        if line.startswith("raftmft_chunk_bytes")
+    )
 
 
 def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_right_file(cluster, gpg, tmp_path):
@@ -35,8 +38,25 @@ def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_
     (tmp_path / "in.zip.pgp").write_bytes(gpg(f"-e -f {tmp_path}/public -o - {tmp_path}/in.zip"))
     push, server = push_to_itself(cluster, "bank/")
     cluster.run("config", "set", "rules.allowed_hosts", server)
-    cluster.run("rule", "add", "open", "--on", "upload", "--names", "*.pgp", "--results", "private", "--attempts", "1",
-                "--do", f"decrypt key=@{tmp_path}/private", "--do", "unzip", "--do", push)
+    cluster.run(
+        "rule",
+        "add",
+        "open",
+        "--on",
+        "upload",
+        "--names",
+        "*.pgp",
+        "--results",
+        "private",
+        "--attempts",
+        "1",
+        "--do",
+        f"decrypt key=@{tmp_path}/private",
+        "--do",
+        "unzip",
+        "--do",
+        push,
+    )
     cluster.settle()
     cluster.sftp("n3", f"lcd {tmp_path}\nmkdir bank\nmkdir bank/d\nput public bank/d/large\nput in.zip.pgp\n")
     [event] = events(cluster, "open", "failed")

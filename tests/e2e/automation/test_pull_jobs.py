@@ -18,8 +18,13 @@ from tests.support.process_tree import descendants
 from tests.support.repository.servers import Sshd
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2,
-                                  "node.runtime.jobs.TAKEOVER_EVERY_S": 0.2, "node.runtime.jobs.DEAD_AFTER_S": 1.0})
+pytestmark = pytest.mark.timings(
+    {
+        "features.pulls.scheduler.LOOK_EVERY_S": 0.2,
+        "node.runtime.jobs.TAKEOVER_EVERY_S": 0.2,
+        "node.runtime.jobs.DEAD_AFTER_S": 1.0,
+    }
+)
 MIB = 1 << 20
 
 
@@ -46,8 +51,13 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
     for name, partner in partners.items():
         for path, content in files.items():
             partner.put(path, content, mtime=1000)
-        jobs.add(name, partner, recursive=True, after="move" if name == "ftps" else "delete",
-                 move_to="done" if name == "ftps" else "")
+        jobs.add(
+            name,
+            partner,
+            recursive=True,
+            after="move" if name == "ftps" else "delete",
+            move_to="done" if name == "ftps" else "",
+        )
         jobs.start(name)
     wait_for("three checkpoints", lambda: len(jobs.checkpoints()) == 3)
 
@@ -59,8 +69,12 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
     if (drained := owners[1]) != owners[0]:
         jobs.run("member", "drain", drained)
         jobs.wait("ftps", "another owner", lambda job: job["running"]["member"] != drained)
-    session = wait_for("the third job's session", lambda: [
-        one["id"] for one in json.loads(jobs.run("sessions", "list", "-o", "json")) if "job s3" in one["client"]])
+    session = wait_for(
+        "the third job's session",
+        lambda: [
+            one["id"] for one in json.loads(jobs.run("sessions", "list", "-o", "json")) if "job s3" in one["client"]
+        ],
+    )
     cluster.run("sessions", "kill", str(session[0]), node=cluster.running()[0], check=False)  # it may just have moved
     jobs.run("user", "set", "demo", "--upload-rate", "0")
 
@@ -75,8 +89,9 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
 
 
 @pytest.mark.promise(12)
-@pytest.mark.parametrize("kind", [
-    "asyncssh", *(pytest.param(kind, marks=pytest.mark.soak) for kind in ("sftp", "ftps", "s3"))])
+@pytest.mark.parametrize(
+    "kind", ["asyncssh", *(pytest.param(kind, marks=pytest.mark.soak) for kind in ("sftp", "ftps", "s3"))]
+)
 def test_each_file_arrives_once_although_the_owner_is_killed(cluster, request, kind):
     jobs, partner = Jobs(cluster), request.getfixturevalue(f"{kind}_partner")
     count, kills = scaled((60, 1), (1000, 5))
@@ -105,7 +120,8 @@ def test_each_file_arrives_once_although_the_owner_is_killed(cluster, request, k
     wait_for("the events", lambda: not events()["waiting"], 300)
     assert (events()["done"], events()["failed"]) == (count, 0)
     assert Counter(record["target"] for record in jobs.audit("pull", "in")) == Counter(
-        f"job in, connection in: {path}" for path in files)
+        f"job in, connection in: {path}" for path in files
+    )
 
 
 def test_a_run_outlasts_refusals_a_changed_file_and_a_lost_connection(lone, tmp_path):
@@ -172,7 +188,8 @@ def test_a_silent_server_ends_the_run(lone, sftp_partner):
 
 
 def test_jobs_on_aliases_of_a_directory_take_each_file_once_and_skip_archives_and_exclusions(
-        cluster, sftp_partner, ftps_partner, s3_partner):
+    cluster, sftp_partner, ftps_partner, s3_partner
+):
     def run(name, **changes):
         jobs.call("PATCH", f"jobs/{name}", changes)
         jobs.start(name)

@@ -11,12 +11,14 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.lines import ServerLine
 from tests.support.partners.directories import DirectoryPartner
 
-pytestmark = pytest.mark.timings({"features.rules.actions.push_pool.MAX_IDLE_S": 300.0,
-                                  "features.rules.actions.push_pool.MAX_FIRST_ANSWER_S": 300.0})
+pytestmark = pytest.mark.timings(
+    {"features.rules.actions.push_pool.MAX_IDLE_S": 300.0, "features.rules.actions.push_pool.MAX_FIRST_ANSWER_S": 300.0}
+)
 
 
-def test_files_from_all_members_share_one_login(cluster: Cluster, sftp_partner: DirectoryPartner,
-                                                tmp_path: Path) -> None:
+def test_files_from_all_members_share_one_login(
+    cluster: Cluster, sftp_partner: DirectoryPartner, tmp_path: Path
+) -> None:
     files = {name: os.urandom(100) for name in cluster.names}
     with ServerLine(sftp_partner.endpoint.port) as line:
         url, *options = sftp_partner.arguments

@@ -12,9 +12,15 @@ from raftmft.errors import RaftmftError
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.rule_events import push_to_itself
 
-pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.1, "core.rules.reruns.runs.MAX_FILES": 2,
-                                  "features.rules.reruns.runs.MAX_FILES": 2, "features.rules.reruns.runs.MAX_LISTED": 5,
-                                  "features.rules.reruns.resends.MAX_FILES": 2})
+pytestmark = pytest.mark.timings(
+    {
+        "features.rules.scheduler.LOOK_EVERY_S": 0.1,
+        "core.rules.reruns.runs.MAX_FILES": 2,
+        "features.rules.reruns.runs.MAX_FILES": 2,
+        "features.rules.reruns.runs.MAX_LISTED": 5,
+        "features.rules.reruns.resends.MAX_FILES": 2,
+    }
+)
 
 
 class Site:
@@ -35,8 +41,17 @@ class Site:
         self.cluster.sftp("n1", "\n".join(lines) + "\n")
 
     def rule(self, name, *actions, path="in", options=""):
-        self.run("rule", "add", name, "--on", "upload", "--path", path, *options.split(),
-                 *(word for action in actions for word in ("--do", action)))
+        self.run(
+            "rule",
+            "add",
+            name,
+            "--on",
+            "upload",
+            "--path",
+            path,
+            *options.split(),
+            *(word for action in actions for word in ("--do", action)),
+        )
 
     def put(self, files, *then):
         """Returns the transfer of the first file, after the rules have run."""
@@ -69,8 +84,11 @@ class Site:
         return {str(path.relative_to(top)): path.read_bytes() for path in top.rglob("*") if path.is_file()}
 
     def pushed(self):
-        return [one["target"].removeprefix("/bank/") for one in self.cluster.audit("--kind", "rename")
-                if one["target"].startswith("/bank/")]
+        return [
+            one["target"].removeprefix("/bank/")
+            for one in self.cluster.audit("--kind", "rename")
+            if one["target"].startswith("/bank/")
+        ]
 
 
 @pytest.fixture
@@ -153,8 +171,13 @@ def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site,
 
 
 def test_resending_one_file_resends_its_whole_batch_with_the_marker_last(site):
-    site.rule("r", "zip", f"{site.push} overwrite=yes", "move to=/demo/sent/ file=source",
-              options="--batch-marker *.done --results private")
+    site.rule(
+        "r",
+        "zip",
+        f"{site.push} overwrite=yes",
+        "move to=/demo/sent/ file=source",
+        options="--batch-marker *.done --results private",
+    )
     transfer = site.put({"a": b"1", "b": b"2", "c": b"3", "all.done": b"x"})
     expected = site.files()
     for one in (transfer, site.transfer("/in/all.done")):

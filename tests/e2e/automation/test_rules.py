@@ -10,8 +10,9 @@ import pytest
 from tests.support.cluster.harness import wait_for
 from tests.support.mailbox import Mailbox
 
-pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
-                                  "features.rules.delivery.LOOK_EVERY_S": 0.2})
+pytestmark = pytest.mark.timings(
+    {"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.delivery.LOOK_EVERY_S": 0.2}
+)
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -43,20 +44,40 @@ def test_a_failed_event_stays_visible_and_continues_when_its_rule_is_fixed(clust
     (file := tmp_path / "a.order").write_bytes(os.urandom(1_500_000))
     hook.may_answer.set()
     copy = ("--do", "copy to=ruled/{{user}}/")
-    cluster.run("rule", "add", "r", "--on", "upload", "--names", "*.order", "--attempts", "1", *copy,
-                "--do", hook.action + "broken")
+    cluster.run(
+        "rule",
+        "add",
+        "r",
+        "--on",
+        "upload",
+        "--names",
+        "*.order",
+        "--attempts",
+        "1",
+        *copy,
+        "--do",
+        hook.action + "broken",
+    )
     cluster.settle()
     cluster.sftp("n2", f"put -f {file}\n")
     (failed,) = wait_for("it to fail", lambda: events(cluster, "--failed"))
     cluster.run("rule", "set", "r", *copy, "--do", hook.action, "--do", "delete")
-    shown = "".join(cluster.run(*words.split()).stdout.decode() for words in (
-        "rule show r", "rule list", "event list", f"event show {failed['id']}",
-        f"rule test r --index {cluster.audit('--kind', 'publish', '--path', '/a.order')[-1]['index']}"))
+    shown = "".join(
+        cluster.run(*words.split()).stdout.decode()
+        for words in (
+            "rule show r",
+            "rule list",
+            "event list",
+            f"event show {failed['id']}",
+            f"rule test r --index {cluster.audit('--kind', 'publish', '--path', '/a.order')[-1]['index']}",
+        )
+    )
     assert "500" in failed["error"] and "nobody" not in shown and "3. delete /demo/a.order" in shown
     cluster.run("event", "retry", str(failed["id"]))
     wait_for("its end", lambda: [one["state"] for one in events(cluster)] == ["done"])
     assert len(hook.heard) >= 2 and {(one["key"], one["size"]) for one in hook.heard} == {
-        (failed["facts"]["key"] + "-2", 1_500_000)}
+        (failed["facts"]["key"] + "-2", 1_500_000)
+    }
     assert b"a.order" not in cluster.sftp("n3", f"get ruled/demo/a.order {tmp_path}/back\nls\n").stdout.split()
     assert (tmp_path / "back").read_bytes() == file.read_bytes()
     for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
@@ -84,8 +105,13 @@ def test_the_owner_is_killed_between_delivery_and_its_record(cluster, hook, mail
     cluster.kill(first["member"])
     mailbox.replies.clear()
     hook.may_answer.set()
-    wait_for("the same again, and the death", lambda: hook.heard.count(first) > 1 and any(
-        one["detail"] == f"the member {first['member']} is down" for one in hook.heard))
+    wait_for(
+        "the same again, and the death",
+        lambda: (
+            hook.heard.count(first) > 1
+            and any(one["detail"] == f"the member {first['member']} is down" for one in hook.heard)
+        ),
+    )
     assert {one["key"] for one in hook.heard if one["event"] == "upload"} == {first["key"]}
     assert mailbox.next_to("demo@example.org").message["Message-ID"] == mailbox.seen[0]["Message-ID"]
 
@@ -94,8 +120,11 @@ def test_files_from_a_staging_directory_are_delivered_once_and_the_selection_is_
     selection = ("--path", "stage/ready", "--exclude", ".*", "--exclude", "/old")
     cluster.run("rule", "add", "staged", "--on", "upload", *selection, "--do", "move to=/demo/taken/ exists=number")
     cluster.run("expect", "add", "staged", "--user", "demo", *selection, "--collect-within", "4h")
-    cluster.sftp("n1", "mkdir stage\ncd stage\nmkdir ready\nmkdir tmp\nmkdir tmp/batch\n"
-                 + "".join(f"put {__file__} tmp/{name}\n" for name in ("a", "b", "batch/c", "batch/.d")))
+    cluster.sftp(
+        "n1",
+        "mkdir stage\ncd stage\nmkdir ready\nmkdir tmp\nmkdir tmp/batch\n"
+        + "".join(f"put {__file__} tmp/{name}\n" for name in ("a", "b", "batch/c", "batch/.d")),
+    )
     cluster.sftp("n2", "cd stage\nrename tmp/a ready/a\nln tmp/b ready/b\nrm tmp/b\nrename tmp/batch ready/batch\n")
 
     def shown(*words):

@@ -19,8 +19,13 @@ from tests.support.cluster.rule_events import events, push_to_itself
 from tests.support.rules.archives import seven_zip
 from tests.support.worker.raw_client import RESUME, Status, s
 
-pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
-                                  "core.rules.actions.tombstones.GRACE_MS": 600_000})
+pytestmark = pytest.mark.timings(
+    {
+        "features.rules.delivery.LOOK_EVERY_S": 0.1,
+        "core.rules.uploads.PROVISIONAL_MS": 100,
+        "core.rules.actions.tombstones.GRACE_MS": 600_000,
+    }
+)
 
 
 def folder(cluster, name, rights="all"):
@@ -32,10 +37,12 @@ def folder(cluster, name, rights="all"):
 def contents(cluster, directory):
     async def read():
         sftp = await connect(cluster, "n3")
-        found = {name.decode(): await sftp.read_all(f"{directory}/{name.decode()}")
-                 for name in await sftp.names(directory)}
+        found = {
+            name.decode(): await sftp.read_all(f"{directory}/{name.decode()}") for name in await sftp.names(directory)
+        }
         await sftp.close()
         return found
+
     return asyncio.run(read())
 
 
@@ -54,8 +61,9 @@ def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster
         await sftp.rename("box/b.csv.TMP", "box/b.csv")
         await asyncio.to_thread(events, cluster, "take", *["done"] * 6)
         await other.setstat("box/b.csv", FileAttrs(size=7, mode=0o600, atime=10**9, mtime=10**9))
-        assert [(attrs.size, attrs.mtime) for attrs in (await sftp.stat("box/b.csv"), await sftp.stat("work/b.csv"))
-                ] == [(7, 10**9)] * 2
+        assert [
+            (attrs.size, attrs.mtime) for attrs in (await sftp.stat("box/b.csv"), await sftp.stat("work/b.csv"))
+        ] == [(7, 10**9)] * 2
         reply = await other.extended("check-file-name", s("box/b.csv"), s("sha256"), struct.pack(">QQI", 0, 0, 0))
         assert reply.endswith(hashlib.sha256(b"renamed").digest())
         with pytest.raises(Status, match="Permission denied"):
@@ -77,8 +85,19 @@ def test_a_partner_who_may_send_only_archives_gets_all_but_excluded_names_unpack
     cluster = shared_cluster
     for name in ("parcels", "opened"):
         folder(cluster, name)
-    cluster.run("rule", "add", "limited", "--on", "upload", "--folder", "parcels", "--do", "unzip to=/:opened/",
-                "--do", "delete")
+    cluster.run(
+        "rule",
+        "add",
+        "limited",
+        "--on",
+        "upload",
+        "--folder",
+        "parcels",
+        "--do",
+        "unzip to=/:opened/",
+        "--do",
+        "delete",
+    )
     cluster.run("user", "set", "demo", "--names", "*.zip,!*.exe")
     try:
         cluster.settle()
@@ -101,12 +120,29 @@ def test_an_encrypted_archive_is_delivered_as_ebcdic_once_its_password_is_correc
     for name in ("payments", "mainframe"):
         folder(cluster, name)
     (tmp_path / "password").write_text("sesame\n")
-    (tmp_path / "a.zip").write_bytes(seven_zip({"a.txt": "1€\r\n".encode() * 200_000, "TOTAL": b"2"},
-                                               "-mm=Deflate64 -mem=AES256 -psesame"))
-    later = ("--do", "convert charset=IBM-1141 record=3",
-             "--do", "copy to=/:mainframe/{{date:%Y/%m@UTC}}/{{stem}}-1.{{ext}}")
-    cluster.run("rule", "add", "pay", "--on", "upload", "--folder", "payments", "--results", "private",
-                "--do", "unzip password=other", *later)
+    (tmp_path / "a.zip").write_bytes(
+        seven_zip({"a.txt": "1€\r\n".encode() * 200_000, "TOTAL": b"2"}, "-mm=Deflate64 -mem=AES256 -psesame")
+    )
+    later = (
+        "--do",
+        "convert charset=IBM-1141 record=3",
+        "--do",
+        "copy to=/:mainframe/{{date:%Y/%m@UTC}}/{{stem}}-1.{{ext}}",
+    )
+    cluster.run(
+        "rule",
+        "add",
+        "pay",
+        "--on",
+        "upload",
+        "--folder",
+        "payments",
+        "--results",
+        "private",
+        "--do",
+        "unzip password=other",
+        *later,
+    )
     cluster.settle()
     cluster.sftp("n1", f"put {tmp_path}/a.zip payments/\n")
     [event] = events(cluster, "pay", "failed")
@@ -154,20 +190,59 @@ def test_the_encrypted_file_is_pushed_into_a_drop_box_and_inspected_once_it_is_d
     cluster = shared_cluster
     for name, rights in (("outgoing", "all"), ("partner", "drop-box"), ("clear", "all")):
         folder(cluster, name, rights)
-    for name, data in (("public", gpg("-a --export")), ("private", gpg("-a --export-secret-keys")), ("good", b"1;2\n"),
-                       ("bad", b"bad\n")):
+    for name, data in (
+        ("public", gpg("-a --export")),
+        ("private", gpg("-a --export-secret-keys")),
+        ("good", b"1;2\n"),
+        ("bad", b"bad\n"),
+    ):
         (tmp_path / name).write_bytes(data)
     push, server = push_to_itself(cluster, "/partner/")
     with ThreadingHTTPServer(("127.0.0.1", 0), Inspector) as inspector:
         threading.Thread(target=inspector.serve_forever, args=(0.05,), daemon=True).start()
         try:
             cluster.run("config", "set", "rules.allowed_hosts", f"{server},127.0.0.1:{inspector.server_port}")
-            cluster.run("rule", "add", "send", "--on", "upload", "--folder", "outgoing", "--do",
-                        f"encrypt key=@{tmp_path}/public", "--do", push, "--do", "delete file=result", "--do", "delete")
-            cluster.run("rule", "add", "open", "--on", "upload", "--folder", "partner", "--do",
-                        f"decrypt key=@{tmp_path}/private to=/:clear/{{{{stem}}}}", "--do", "delete")
-            cluster.run("rule", "add", "scan", "--on", "inspect", "--folder", "clear", "--do",
-                        f"http url=http://127.0.0.1:{inspector.server_port}/")
+            cluster.run(
+                "rule",
+                "add",
+                "send",
+                "--on",
+                "upload",
+                "--folder",
+                "outgoing",
+                "--do",
+                f"encrypt key=@{tmp_path}/public",
+                "--do",
+                push,
+                "--do",
+                "delete file=result",
+                "--do",
+                "delete",
+            )
+            cluster.run(
+                "rule",
+                "add",
+                "open",
+                "--on",
+                "upload",
+                "--folder",
+                "partner",
+                "--do",
+                f"decrypt key=@{tmp_path}/private to=/:clear/{{{{stem}}}}",
+                "--do",
+                "delete",
+            )
+            cluster.run(
+                "rule",
+                "add",
+                "scan",
+                "--on",
+                "inspect",
+                "--folder",
+                "clear",
+                "--do",
+                f"http url=http://127.0.0.1:{inspector.server_port}/",
+            )
             cluster.settle()
             cluster.sftp("n1", f"lcd {tmp_path}\nput bad outgoing/\nput good outgoing/\n")
             sent, refused = events(cluster, "send", "done", "done")[0], events(cluster, "open", "failed", "done")[0]
@@ -187,8 +262,21 @@ def unpack_and_deliver(cluster, tmp_path, files, action):
             archive.writestr(name, data)
     for name in ("zips", "unpacked", "delivered"):
         folder(cluster, name)
-    cluster.run("rule", "add", "unpack", "--on", "upload", "--folder", "zips", "--names", "*.zip",
-                "--do", "unzip to=/:unpacked/{{stem}}/", "--do", "delete")
+    cluster.run(
+        "rule",
+        "add",
+        "unpack",
+        "--on",
+        "upload",
+        "--folder",
+        "zips",
+        "--names",
+        "*.zip",
+        "--do",
+        "unzip to=/:unpacked/{{stem}}/",
+        "--do",
+        "delete",
+    )
     cluster.run("rule", "add", "deliver", "--on", "upload", "--folder", "unpacked", "--do", action)
     cluster.settle()
     cluster.sftp("n1", f"put {tmp_path}/batch.zip zips/\n")
@@ -210,8 +298,15 @@ def test_each_file_is_unpacked_once_although_the_member_is_killed_half_way(clust
         return next((one["member"] for one in listed if one["progress"]), None)
 
     def records(kind):
-        return cluster.audit("--kind", kind, "--user", f"rule:{'deliver' if kind == 'rename' else 'unpack'}",
-                             "--limit", "1000", node=survivor)
+        return cluster.audit(
+            "--kind",
+            kind,
+            "--user",
+            f"rule:{'deliver' if kind == 'rename' else 'unpack'}",
+            "--limit",
+            "1000",
+            node=survivor,
+        )
 
     files = {f"{number}.csv": os.urandom(20_000) for number in range(200)}
     unpack_and_deliver(cluster, tmp_path, files, "move to=/:delivered/ exists=number")

@@ -26,11 +26,17 @@ from tests.support.cluster.keys import host_key
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
 from tests.support.worker.raw_client import PUT, RESUME, RawSftp
 
-FAST_COPY = {"features.backup.restore.copier.FIRST_RETRY_S": 0.1, "features.backup.restore.copier.LAST_RETRY_S": 0.3,
-             "features.backup.restore.copier.LOOK_EVERY_S": 0.1}
+FAST_COPY = {
+    "features.backup.restore.copier.FIRST_RETRY_S": 0.1,
+    "features.backup.restore.copier.LAST_RETRY_S": 0.3,
+    "features.backup.restore.copier.LOOK_EVERY_S": 0.1,
+}
 pytestmark = pytest.mark.timings({**FAST_REPAIR, **FAST_COPY})
-FILES = {"small": b"a small file", "medium": random.Random(1).randbytes(3_000_000),
-         "indexed": random.Random(2).randbytes(2_000_000)}
+FILES = {
+    "small": b"a small file",
+    "medium": random.Random(1).randbytes(3_000_000),
+    "indexed": random.Random(2).randbytes(2_000_000),
+}
 INDEXED_BYTES = 65 << 20
 """The last file is extended to a size that needs an index chunk."""
 
@@ -49,8 +55,9 @@ class Backup:
 
 
 def connect(host: Host) -> Any:
-    return asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
-                            config=None, client_keys=None)
+    return asyncssh.connect(
+        "127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None, config=None, client_keys=None
+    )
 
 
 async def resume(host: Host) -> None:
@@ -107,9 +114,23 @@ def copied(backup: Backup, tmp_path: Path) -> Path:
 
 
 def run_restore(hosts: Hosts, backup: Backup, location: str | Path, *options: str) -> Done:
-    return hosts.run("restore", "--from", str(location), "--passphrase-file", str(backup.passphrase), "--data-dir",
-                     str(hosts.folder / "a"), "--name", "a", "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
-                     *port_options(), *options)
+    return hosts.run(
+        "restore",
+        "--from",
+        str(location),
+        "--passphrase-file",
+        str(backup.passphrase),
+        "--data-dir",
+        str(hosts.folder / "a"),
+        "--name",
+        "a",
+        "--advertise",
+        "127.0.0.1",
+        "--listen",
+        "127.0.0.1",
+        *port_options(),
+        *options,
+    )
 
 
 def run(hosts: Hosts, host: Host, *words: str) -> Done:
@@ -139,8 +160,9 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(data)
 
 
-def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Backup, copied: Path,
-                                                       tmp_path: Path) -> None:
+def test_a_refused_restore_says_why_and_leaves_nothing(
+    hosts: Hosts, backup: Backup, copied: Path, tmp_path: Path
+) -> None:
     wrong = tmp_path / "wrong"
     wrong.write_text("another passphrase\n")
     wrong.chmod(0o600)
@@ -148,7 +170,8 @@ def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Bac
     assert str(tmp_path / "unmounted") in refused(run_restore(hosts, backup, tmp_path / "unmounted"))
     assert f"the oldest one is {backup.first}" in refused(run_restore(hosts, backup, copied, "--as-of", "2020-01-01"))
     assert "either --as-of or --snapshot" in refused(
-        run_restore(hosts, backup, copied, "--as-of", "1h", "--snapshot", backup.first), 2)
+        run_restore(hosts, backup, copied, "--as-of", "1h", "--snapshot", backup.first), 2
+    )
     assert "not needed with --from" in refused(run_restore(hosts, backup, copied, "--new-host-key"), 2)
     dry_run = run_restore(hosts, backup, copied, "--snapshot", backup.first, "--dry-run", "-o", "json").stdout
     assert [(one["name"], one["applied"]) for one in json.loads(dry_run)["revocations"]] == [("former", False)]
@@ -161,8 +184,9 @@ def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Bac
     assert [path.name for path in (tmp_path / "a").iterdir()] == ["precious"]
 
 
-def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(hosts: Hosts, backup: Backup,
-                                                                           copied: Path) -> None:
+def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(
+    hosts: Hosts, backup: Backup, copied: Path
+) -> None:
     before = snapshot(copied)
     a = hosts._made("a", run_restore(hosts, backup, copied, "--snapshot", backup.first, "--apply-revocations"))
     away = copied.rename(copied.with_name("away"))
@@ -203,8 +227,9 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
     assert get(b, "partial") == b"0123"
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(b, "later")
-    assert restore_records(hosts, b) == [f"restore of content {what}: snapshot {backup.first} from {copied}"
-                                         for what in ("begins", "is complete")]
+    assert restore_records(hosts, b) == [
+        f"restore of content {what}: snapshot {backup.first} from {copied}" for what in ("begins", "is complete")
+    ]
     assert run(hosts, b, "audit", "verify").returncode == 0
 
 
@@ -237,8 +262,9 @@ def test_a_damaged_pack_is_named_and_can_be_retried_or_abandoned(hosts: Hosts, b
 
 
 @pytest.mark.timings(FAST_COPY)  # The repairer keeps its usual pauses, so a retry ends before its next pass.
-def test_a_complete_retry_leaves_no_member_reporting_the_chunks_that_were_missing(hosts: Hosts, backup: Backup,
-                                                                                  copied: Path) -> None:
+def test_a_complete_retry_leaves_no_member_reporting_the_chunks_that_were_missing(
+    hosts: Hosts, backup: Backup, copied: Path
+) -> None:
     flip(largest_pack(copied), 2_000_000)
     a = hosts._made("a", run_restore(hosts, backup, copied))
     hosts.start(a)
@@ -246,8 +272,10 @@ def test_a_complete_retry_leaves_no_member_reporting_the_chunks_that_were_missin
     b = hosts.join("b", hosts.token(a))
     hosts.start(b)
     assert "could not supply 1 chunk" in refused(wait_restored(hosts, a))
-    wait_for("both members to report the chunk",
-             lambda: [member["missing_chunks"] for member in status(a)["members"]] == [1, 1])
+    wait_for(
+        "both members to report the chunk",
+        lambda: [member["missing_chunks"] for member in status(a)["members"]] == [1, 1],
+    )
 
     hosts.json(a, "backup", "retry-restore", "--from", "nas")
     shown = wait_restored(hosts, a)
@@ -259,8 +287,9 @@ def reads_many_chunks(request: Request) -> bool:
     return "/packs/" in request.path and int(last or first) - int(first) > 1_500_000
 
 
-def test_a_bucket_serves_downloads_while_the_copy_survives_503_and_a_kill(hosts: Hosts, backup: Backup,
-                                                                          s3_proxy: FaultyProxy) -> None:
+def test_a_bucket_serves_downloads_while_the_copy_survives_503_and_a_kill(
+    hosts: Hosts, backup: Backup, s3_proxy: FaultyProxy
+) -> None:
     bucket = s3_proxy.target()  # on loopback, which the restored options do not allow
     with closing(open_storage(bucket.location)) as storage:
         for path in filter(Path.is_file, backup.folder.rglob("*")):

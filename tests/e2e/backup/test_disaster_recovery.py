@@ -34,8 +34,9 @@ from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.support.repository.servers import private_file
 
 PACK_BYTES = tiers.scaled(2 << 20, 16 << 20)
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5,
-                                               "features.backup.batches.BATCH_BYTES": PACK_BYTES})
+pytestmark = pytest.mark.timings(
+    FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5, "features.backup.batches.BATCH_BYTES": PACK_BYTES}
+)
 LARGE_BYTES = (65 << 20) + 1
 """Needs an index chunk."""
 WRITTEN_BYTES = 4 * PACK_BYTES + (1 << 20)
@@ -52,8 +53,10 @@ class Accounts:
     def __init__(self, cluster: Cluster) -> None:
         lines = Path(cluster.about["known_hosts"]).read_text().splitlines()
         self._host_key = paramiko.hostkeys.HostKeyEntry.from_line(next(one for one in lines if "ed25519" in one)).key
-        self._credentials = {"ann": {"password": PASSWORD},
-                             "demo": {"pkey": paramiko.PKey.from_path(cluster.about["users"][0]["key"])}}
+        self._credentials = {
+            "ann": {"password": PASSWORD},
+            "demo": {"pkey": paramiko.PKey.from_path(cluster.about["users"][0]["key"])},
+        }
 
     def login(self, host: Host, user: str) -> Any:
         return partial(logged_in, load(host.data_dir).sftp_port, self._host_key, user, **self._credentials[user])
@@ -69,9 +72,14 @@ class Run:
 
     def changes(self, records: list[dict[str, Any]]) -> dict[str, int]:
         """How many changes of each session the snapshot has, according to the audit log."""
-        counts = Counter(record["path"].rpartition("/")[0] for record in records
-                         if record["index"] <= self.job["result"]["index"] and record["kind"] in ("publish", "remove")
-                         and record["outcome"] == "ok" and record["path"].startswith("/work/"))
+        counts = Counter(
+            record["path"].rpartition("/")[0]
+            for record in records
+            if record["index"] <= self.job["result"]["index"]
+            and record["kind"] in ("publish", "remove")
+            and record["outcome"] == "ok"
+            and record["path"].startswith("/work/")
+        )
         for directory in self.at_most.keys() | counts.keys():
             assert self.at_least.get(directory, 0) <= counts[directory] <= self.at_most.get(directory, 0), directory
         return counts
@@ -123,15 +131,25 @@ def fill(cluster: Cluster, accounts: Accounts, first: Host, large: bytes) -> Non
     assert api(first).get("/api/v1/file", path="/ann/large")["depth"] == 1
 
 
-def back_up_while_the_coordinator_dies(cluster: Cluster, old: dict[str, Host], clients: ChangingClients,
-                                       proxy: FaultyProxy) -> tuple[Run, Host]:
+def back_up_while_the_coordinator_dies(
+    cluster: Cluster, old: dict[str, Host], clients: ChangingClients, proxy: FaultyProxy
+) -> tuple[Run, Host]:
     at_least = clients.acknowledged()
-    proxy.inject(STALL, method="PUT", path="/packs/", after=2,
-                 when=lambda request: int(request.headers["Content-Length"]) > PACK_BYTES // 2)
+    proxy.inject(
+        STALL,
+        method="PUT",
+        path="/packs/",
+        after=2,
+        when=lambda request: int(request.headers["Content-Length"]) > PACK_BYTES // 2,
+    )
     job = json.loads(cluster.run("backup", "run", "offsite", "--no-wait", "-o", "json").stdout)
     route = f"/api/v1/backup-jobs/{job['id']}"
-    job = wait_for("a stalled run that has sent two packs", lambda: proxy.faults and (
-        (now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > PACK_BYTES and now)
+    job = wait_for(
+        "a stalled run that has sent two packs",
+        lambda: (
+            proxy.faults and ((now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > PACK_BYTES and now
+        ),
+    )
     victim, survivor = old[job["member"]], next(host for host in old.values() if host.name != job["member"])
     cluster.kill(victim.name)
     proxy.heal()
@@ -163,8 +181,11 @@ def assert_versions_and_trash(sftp: paramiko.SFTPClient, client: Client, history
         kept = sorted(client.get("/api/v1/versions", path=stored(path))["versions"], key=lambda one: one["version"])
         assert [one["state"] for one in kept] == ["version" if path in files else "trash"] * len(contents), path
         for one, content in zip(kept, contents, strict=True):
-            client.call("POST", "/api/v1/file/restore",
-                        {"path": stored(path), "version": one["version"], "to": f"/ann/{one['version']}"})
+            client.call(
+                "POST",
+                "/api/v1/file/restore",
+                {"path": stored(path), "version": one["version"], "to": f"/ann/{one['version']}"},
+            )
             assert download(sftp, f"/{one['version']}") == content, (path, one)
 
 
@@ -181,8 +202,9 @@ def files_below(top: Path) -> dict[str, bytes]:
     return {f"/{path.relative_to(top)}": path.read_bytes() for path in top.rglob("*") if path.is_file()}
 
 
-def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts: Hosts, s3_proxy: FaultyProxy,
-                                                         tmp_path: Path) -> None:
+def test_a_destroyed_cluster_is_restored_from_its_bucket(
+    cluster: Cluster, hosts: Hosts, s3_proxy: FaultyProxy, tmp_path: Path
+) -> None:
     old = {name: Host(name, cluster.folder / name) for name in cluster.names}
     accounts, bucket = Accounts(cluster), s3_proxy.target()
     large = random.Random(2).randbytes(WRITTEN_BYTES).ljust(LARGE_BYTES, b"\0")
@@ -208,12 +230,32 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     shutil.rmtree(cluster.folder)
     snapshot, counts = last.job["result"], last.changes(records)
     assert sum(counts.values()) < sum(clients.acknowledged().values()), "later changes are lost"
-    assert sum("backup run offsite" in record["target"] and "succeeded: snapshot" in record["target"]
-               for record in records if record["kind"] == "admin") == 2
+    assert (
+        sum(
+            "backup run offsite" in record["target"] and "succeeded: snapshot" in record["target"]
+            for record in records
+            if record["kind"] == "admin"
+        )
+        == 2
+    )
 
     # One host serves at once, and two more join it.
-    restored = hosts.run("restore", "--from", *location, "--data-dir", str(tmp_path / "a"), "--name", "a",
-                         "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options(), "-o", "json")
+    restored = hosts.run(
+        "restore",
+        "--from",
+        *location,
+        "--data-dir",
+        str(tmp_path / "a"),
+        "--name",
+        "a",
+        "--advertise",
+        "127.0.0.1",
+        "--listen",
+        "127.0.0.1",
+        *port_options(),
+        "-o",
+        "json",
+    )
     a = hosts._made("a", restored)
     assert json.loads(restored.stdout)["snapshot"] == snapshot["snapshot"]
     hosts.start(a)
@@ -226,7 +268,7 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     for line, before in configuration.items():
         assert output(hosts, b, line).splitlines() == before.splitlines(), line
     saved = [record for record in records if record["index"] <= snapshot["index"]]
-    *kept, first_new = hosts.json_lines(c, "audit", "export")[:len(saved) + 1]
+    *kept, first_new = hosts.json_lines(c, "audit", "export")[: len(saved) + 1]
     assert kept == saved and saved[-1]["hash"] == snapshot["audit_head"] and first_new not in records
 
     # It takes over the target, which lacks only what is new.
@@ -238,21 +280,39 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     incremental = hosts.json(a, "backup", "run", "offsite")["result"]
     assert incremental["files"] == snapshot["files"] + 1 and incremental["sent_bytes"] < 1 << 20
     assert [(one["id"], one["state"]) for one in hosts.json(a, "backup", "list", "offsite")["snapshots"]] == [
-        (one["snapshot"], "good") for one in (resumed.job["result"], snapshot, incremental)]
+        (one["snapshot"], "good") for one in (resumed.job["result"], snapshot, incremental)
+    ]
 
     # The snapshot of the interrupted run is complete too, and readable although its key has been replaced.
-    extracted = hosts.run("backup", "extract", *location, "--snapshot", resumed.job["result"]["snapshot"], "--to",
-                          str(tmp_path / "extracted"))
+    extracted = hosts.run(
+        "backup",
+        "extract",
+        *location,
+        "--snapshot",
+        resumed.job["result"]["snapshot"],
+        "--to",
+        str(tmp_path / "extracted"),
+    )
     assert extracted.returncode == 0, extracted.stderr.decode()
     counts_then = resumed.changes(records)
-    needed = WRITTEN_BYTES + sum(map(len, PROTECTED.values())) + sum(
-        len(content or b"") for one in clients.histories for _, content in one.changes[:counts_then[one.directory]])
+    needed = (
+        WRITTEN_BYTES
+        + sum(map(len, PROTECTED.values()))
+        + sum(
+            len(content or b"") for one in clients.histories for _, content in one.changes[: counts_then[one.directory]]
+        )
+    )
     sent = sum(resumed.job["result"]["members"].values())
     assert sent < needed - PACK_BYTES // 4, "it uses the packs of the first attempt"
-    then = {path: content for history in clients.histories
-            for path, content in history.files(counts_then[history.directory]).items()}
+    then = {
+        path: content
+        for history in clients.histories
+        for path, content in history.files(counts_then[history.directory]).items()
+    }
     assert files_below(tmp_path / "extracted") == {
-        "/ann/large": large, **{stored(path): content for path, content in (then | PROTECTED).items()}}
+        "/ann/large": large,
+        **{stored(path): content for path, content in (then | PROTECTED).items()},
+    }
 
     # Without the target and the first host, everything is still there.
     hosts.settle(a, b, c)

@@ -17,18 +17,39 @@ from tests.support.repository import independent_reader
 
 PASSPHRASE = "correct horse battery staple"
 MEDIUM = random.Random(1).randbytes(1_500_000)
-FILES = {b"ann/dir/caf\xe9": b"second version", b"ann/empty": b"", b"ann/medium": MEDIUM, b"ann/hard": MEDIUM,
-         b"ann/indexed": bytes(65 << 20) + b"end", b":shared/report": b"in a folder"}
+FILES = {
+    b"ann/dir/caf\xe9": b"second version",
+    b"ann/empty": b"",
+    b"ann/medium": MEDIUM,
+    b"ann/hard": MEDIUM,
+    b"ann/indexed": bytes(65 << 20) + b"end",
+    b":shared/report": b"in a folder",
+}
 
 
 async def fill(host: Host) -> None:
-    async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
-                                config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
+    async with (
+        asyncssh.connect(
+            "127.0.0.1",
+            sftp_port(host),
+            username="ann",
+            password=PASSWORD,
+            known_hosts=None,
+            config=None,
+            client_keys=None,
+        ) as connection,
+        connection.start_sftp_client() as sftp,
+    ):
         await sftp.mkdir("dir")
         for path, offset, content in (
-                (b"dir/caf\xe9", 0, b"first version"), (b"dir/caf\xe9", 0, b"second version"), (b"empty", 0, b""),
-                (b"medium", 0, MEDIUM), (b"indexed", 65 << 20, b"end"), (b"shared/report", 0, b"in a folder"),
-                (b"dir/deleted", 0, b"in the trash")):
+            (b"dir/caf\xe9", 0, b"first version"),
+            (b"dir/caf\xe9", 0, b"second version"),
+            (b"empty", 0, b""),
+            (b"medium", 0, MEDIUM),
+            (b"indexed", 65 << 20, b"end"),
+            (b"shared/report", 0, b"in a folder"),
+            (b"dir/deleted", 0, b"in the trash"),
+        ):
             async with sftp.open(path, "wb") as file:
                 await file.write(content, offset)
         await sftp.remove("dir/deleted")
@@ -37,8 +58,11 @@ async def fill(host: Host) -> None:
 
 
 def files_in(folder: Path) -> dict[bytes, bytes]:
-    return {re.sub(rb"~\d+~$", b"~N~", bytes(path.relative_to(folder))): path.read_bytes()
-            for path in folder.rglob("*") if path.is_file() and not path.is_symlink()}
+    return {
+        re.sub(rb"~\d+~$", b"~N~", bytes(path.relative_to(folder))): path.read_bytes()
+        for path in folder.rglob("*")
+        if path.is_file() and not path.is_symlink()
+    }
 
 
 def test_extract_and_an_independent_reader_return_every_file(hosts: Hosts, tmp_path: Path) -> None:
@@ -63,10 +87,23 @@ def test_extract_and_an_independent_reader_return_every_file(hosts: Hosts, tmp_p
     assert not out.exists()
     done = hosts.run(*command, str(passphrase), "--versions", "--trash", "-o", "json")
     assert (done.returncode, done.stderr) == (0, b"")
-    assert list(json.loads(done.stdout)) == ["snapshot", "time", "cluster", "to", "files", "file_bytes", "directories",
-                                             "links", "unchanged", "failed", "failures"]
-    assert files_in(out) == FILES | {b".versions/ann/dir/caf\xe9.~N~": b"first version",
-                                     b".trash/ann/dir/deleted.~N~": b"in the trash"}
+    assert list(json.loads(done.stdout)) == [
+        "snapshot",
+        "time",
+        "cluster",
+        "to",
+        "files",
+        "file_bytes",
+        "directories",
+        "links",
+        "unchanged",
+        "failed",
+        "failures",
+    ]
+    assert files_in(out) == FILES | {
+        b".versions/ann/dir/caf\xe9.~N~": b"first version",
+        b".trash/ann/dir/deleted.~N~": b"in the trash",
+    }
     assert (out / "ann/hard").samefile(out / "ann/medium") and os.readlink(out / "ann/dir/link") == "../medium"
 
     assert independent_reader.Reader(target, PASSPHRASE).files() == FILES

@@ -52,12 +52,15 @@ def wait_until_swept(cluster: Cluster, chunk_bytes: int = 0) -> None:
 
 
 def contents(top: Path) -> dict[Path, Any]:
-    return {path.relative_to(top): path.is_dir() or (path.read_bytes(), path.stat().st_mode, int(path.stat().st_mtime))
-            for path in top.rglob("*")}
+    return {
+        path.relative_to(top): path.is_dir() or (path.read_bytes(), path.stat().st_mode, int(path.stat().st_mtime))
+        for path in top.rglob("*")
+    }
 
 
-def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(cluster: Cluster, lone: Cluster,
-                                                                            tmp_path: Path) -> None:
+def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(
+    cluster: Cluster, lone: Cluster, tmp_path: Path
+) -> None:
     one, two, three = cluster.names
     tree = tmp_path / "tree"
     (tree / "empty directory").mkdir(parents=True)
@@ -95,8 +98,10 @@ def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(clus
     assert contents(tmp_path / "got") == contents(tree) and (tmp_path / "linked").read_bytes() == files["medium"]
     assert run(cluster, "user show acme")["quota_bytes"] == MIB
     assert run(cluster, "user restore acme --from offsite")["state"] == "restored"
-    assert any(record["target"] == f"user restore acme from backup offsite, snapshot {snapshot}: finished"
-               for record in cluster.audit("--kind", "admin"))
+    assert any(
+        record["target"] == f"user restore acme from backup offsite, snapshot {snapshot}: finished"
+        for record in cluster.audit("--kind", "admin")
+    )
 
     add_target(lone, tmp_path, "--take-over")
     assert "does not have the key" in refused(lone, "user restore acme --from offsite")[0]
@@ -122,8 +127,9 @@ def test_unrestorable_files_are_reported_and_the_rest_are_restored(lone: Cluster
     for names in (["missing"], ["flipped"], ["fine", "other"]):
         sftp(*(f"put {name}" for name in names))
         snapshot = back_up(lone)
-        (packs[names[0]],) = {path for path in (tmp_path / "target").glob("packs/*/*")
-                              if path.stat().st_size > 100_000} - {*packs.values()}
+        (packs[names[0]],) = {
+            path for path in (tmp_path / "target").glob("packs/*/*") if path.stat().st_size > 100_000
+        } - {*packs.values()}
     run(lone, "folder remove orders --force --yes")
     wait_until_swept(lone)
     shutil.copytree(tmp_path / "target", tmp_path / "intact")

@@ -19,8 +19,12 @@ from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
 from tests.support.readiness import readable
 
 SWEPT = "nobody needs any more were deleted"
-FAST_TASKS = {"node.chunks.sweep.SETTLE_S": 0.05, "features.rules.scheduler.LOOK_EVERY_S": 0.1,
-              "features.rules.delivery.LOOK_EVERY_S": 0.1, "features.retention.expiry.LOOK_EVERY_S": 0.1}
+FAST_TASKS = {
+    "node.chunks.sweep.SETTLE_S": 0.05,
+    "features.rules.scheduler.LOOK_EVERY_S": 0.1,
+    "features.rules.delivery.LOOK_EVERY_S": 0.1,
+    "features.retention.expiry.LOOK_EVERY_S": 0.1,
+}
 
 
 def was_called(listener: socket.socket) -> bool:
@@ -35,8 +39,16 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
         return done.stdout.decode()
 
     def resume_as(keeper: str) -> dict[str, object]:
-        done = hosts.run("resume", "--yes", "-o", "json", "--admin-token-file", str(tmp_path / keeper),
-                         "--admin", f"http://127.0.0.1:{load(restored.data_dir).admin_port}")
+        done = hosts.run(
+            "resume",
+            "--yes",
+            "-o",
+            "json",
+            "--admin-token-file",
+            str(tmp_path / keeper),
+            "--admin",
+            f"http://127.0.0.1:{load(restored.data_dir).admin_port}",
+        )
         assert done.returncode == 0, done.stderr.decode()
         return json.loads(done.stdout)
 
@@ -67,8 +79,21 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
 
         restored = Host("r", tmp_path / "r")
         assert "raftmft resume" in run(
-            restored, "restore", str(tmp_path / "backup"), "--name", "r", "--key-export", str(tmp_path / "export"),
-            "--passphrase-file", str(phrase), "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options())
+            restored,
+            "restore",
+            str(tmp_path / "backup"),
+            "--name",
+            "r",
+            "--key-export",
+            str(tmp_path / "export"),
+            "--passphrase-file",
+            str(phrase),
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *port_options(),
+        )
         hosts.start(restored)
         wait_for("it to serve", lambda: "serving in epoch" in restored.log.read_text())
         run(restored, "retention", "set", "/ann", "--delete-after", "1s")

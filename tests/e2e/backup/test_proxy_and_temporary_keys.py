@@ -21,7 +21,8 @@ pytestmark = pytest.mark.timings({})
 
 
 def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
-        hosts: Hosts, s3_partner: BucketPartner, tmp_path_factory: pytest.TempPathFactory) -> None:
+    hosts: Hosts, s3_partner: BucketPartner, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     aside: Path = tmp_path_factory.mktemp("aside")
     minio, program = s3_partner.minio, KeyProgram(aside)
     keys, login = program.prints(assume_role(minio)), ["--s3-credential-process", program.command]
@@ -30,8 +31,9 @@ def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
     old = hosts.init("old", "--name", "old")
     with Tinyproxy(aside / "http") as proxy:
         with open(old.data_dir / "raftmft.toml", "a") as file:
-            file.writelines(f"{key} = {json.dumps(value)}\n"
-                            for key, value in (proxy.settings | program.settings).items())
+            file.writelines(
+                f"{key} = {json.dumps(value)}\n" for key, value in (proxy.settings | program.settings).items()
+            )
         hosts.start(old)
         hosts.wait_ready(old)
         add_user(hosts, old, "ann")
@@ -43,8 +45,11 @@ def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
         assert report["ok"] and f"the proxy {proxy.address}" in report["steps"][0]["detail"], report
 
         s3_partner.put("out/fetched", b"from the bank")
-        api.call("POST", "/api/v1/jobs", {"name": "j", "connection": "bank", "user": "ann", "from": "out", "to": "/",
-                                          "stable_for_s": 0})
+        api.call(
+            "POST",
+            "/api/v1/jobs",
+            {"name": "j", "connection": "bank", "user": "ann", "from": "out", "to": "/", "stable_for_s": 0},
+        )
         api.call("POST", "/api/v1/jobs/j/run")
         assert not wait_for("the pull", lambda: api.get("/api/v1/jobs/j")["last_run"])["error"]
         api.call("POST", "/api/v1/rules", {"name": "r", "on": ["upload"], "actions": ["push connection=bank"]})
@@ -62,16 +67,32 @@ def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
             done = hosts.run(*by_name, *login)
             assert done.returncode == 0 and b"--s3-credential-process has no effect" in done.stderr
     assert f"the proxy {proxy.address} refuses" in refused(
-        hosts.run("backup", "list", "cloud", "--data-dir", str(old.data_dir)))
+        hosts.run("backup", "list", "cloud", "--data-dir", str(old.data_dir))
+    )
 
     with Microsocks(aside / "socks") as proxy:
         reach = [*login, *passphrase, *proxy.arguments]
         extracted = hosts.run("backup", "extract", location, "--to", str(aside / "files"), *reach)
         assert extracted.returncode == 0, extracted.stderr
         assert (aside / "files/ann/fetched").read_bytes() == b"from the bank" and proxy.tunnels()
-        new = hosts._made("new", hosts.run(
-            "restore", "--from", location, *reach, "--command-user", program.settings["command_user"], "--data-dir",
-            str(hosts.folder / "new"), "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options()))
+        new = hosts._made(
+            "new",
+            hosts.run(
+                "restore",
+                "--from",
+                location,
+                *reach,
+                "--command-user",
+                program.settings["command_user"],
+                "--data-dir",
+                str(hosts.folder / "new"),
+                "--advertise",
+                "127.0.0.1",
+                "--listen",
+                "127.0.0.1",
+                *port_options(),
+            ),
+        )
         before = proxy.tunnels()
         hosts.start(new)
         hosts.wait_ready(new)

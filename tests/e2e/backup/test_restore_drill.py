@@ -26,8 +26,9 @@ def scratch(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The temporary directory of a drill in this process. Its path is short enough for the admin socket of the drill's
     node, unlike a test's own. The drill's processes are forks; test_graceful_stop.py starts them as in production.
     """
+
     def run(command: list[str], **_: object) -> object:
-        return command_line.run(*command[len(forked.RAFTMFT):])
+        return command_line.run(*command[len(forked.RAFTMFT) :])
 
     def popen(command: list[str], **options: object) -> object:
         return forked.popen([*command[:-1], *command[-1].split("=", 1)], **options)  # forked.py looks for --data-dir
@@ -41,8 +42,12 @@ def scratch(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def test_the_drill_passes_only_while_the_target_is_intact(
-        lone: ForkedCluster, tmp_path: Path, scratch: Path, monkeypatch: pytest.MonkeyPatch,
-        capfd: pytest.CaptureFixture[str]) -> None:
+    lone: ForkedCluster,
+    tmp_path: Path,
+    scratch: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     target, phrase = tmp_path / "target", tmp_path / "phrase"
 
     def back_up(batch: str) -> Path:
@@ -54,9 +59,22 @@ def test_the_drill_passes_only_while_the_target_is_intact(
 
     def drill(*options: str) -> tuple[int, str]:
         before = snapshot(target)
-        monkeypatch.setattr(sys, "argv", [
-            "raftmft", "drill", "restore-backup", "--from", str(target), "--passphrase-file", str(phrase),
-            "--report-dir", str(tmp_path / "reports"), *options])
+        monkeypatch.setattr(
+            sys,
+            "argv",
+            [
+                "raftmft",
+                "drill",
+                "restore-backup",
+                "--from",
+                str(target),
+                "--passphrase-file",
+                str(phrase),
+                "--report-dir",
+                str(tmp_path / "reports"),
+                *options,
+            ],
+        )
         with pytest.raises(SystemExit) as ended:
             main()
         output, errors = capfd.readouterr()

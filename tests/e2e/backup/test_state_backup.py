@@ -33,7 +33,8 @@ def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_p
     made = hosts.json(b, "backup", "create", "--out", str(file))
     assert made["index"] > 0 and file.stat().st_mode & 0o777 == 0o600
     assert "is not overwritten" in refused(
-        hosts.run("backup", "create", "--out", str(file), "--data-dir", str(a.data_dir)))
+        hosts.run("backup", "create", "--out", str(file), "--data-dir", str(a.data_dir))
+    )
     put(a, "after the backup", b"x")
     # Checked anywhere, without a node.
     found = json.loads(hosts.run("backup", "verify", str(file), "-o", "json").stdout)
@@ -52,8 +53,19 @@ def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_p
     where = ["--advertise", "127.0.0.1", "--listen", "127.0.0.1"]
     words = ["restore", str(file), "--data-dir", str(tmp_path / "r"), "--name", "r", *where, *port_options()]
     refused(hosts.run(*words), 2)
-    refused(hosts.run("restore", str(tmp_path / "bad.backup"), "--data-dir", str(tmp_path / "r2"), "--name", "r",
-                      "--new-host-key", *where, *port_options()))
+    refused(
+        hosts.run(
+            "restore",
+            str(tmp_path / "bad.backup"),
+            "--data-dir",
+            str(tmp_path / "r2"),
+            "--name",
+            "r",
+            "--new-host-key",
+            *where,
+            *port_options(),
+        )
+    )
     assert not (tmp_path / "r2").exists()
     done = hosts.run(*words, "--key-export", str(export), *with_pass, "-o", "json")
     restored = hosts._made("r", done)
@@ -93,5 +105,6 @@ def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_p
 
 def keyring_key(data_dir: Path) -> bytes:
     from raftmft.cluster.keyring import KeyRing
+
     (key,) = KeyRing.load(data_dir / "keys" / "cluster.key").keys()
     return key.key

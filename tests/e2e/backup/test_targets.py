@@ -17,8 +17,14 @@ from tests.support.repository.proxy import FULL, SLOW_DOWN, STALL
 from tests.support.repository.servers import private_file
 
 MIB = 1 << 20
-pytestmark = pytest.mark.timings({**FAST_SWEEP, "features.backup.batches.BATCH_BYTES": MIB,
-                                  "features.backup.run.ROUND_PAUSE_S": 0.05, "features.backup.run.LONGEST_REST_S": 0.1})
+pytestmark = pytest.mark.timings(
+    {
+        **FAST_SWEEP,
+        "features.backup.batches.BATCH_BYTES": MIB,
+        "features.backup.run.ROUND_PAUSE_S": 0.05,
+        "features.backup.run.LONGEST_REST_S": 0.1,
+    }
+)
 
 
 def pack_puts(proxy) -> int:
@@ -35,22 +41,32 @@ def test_a_run_keeps_deleted_content_from_the_sweep(cluster, s3_proxy, tmp_path)
     s3_proxy.inject(STALL, method="PUT", path="/packs/")
     backups.json("run", "t", "--no-wait")
     wait_for("a pack from each member", lambda: pack_puts(s3_proxy) >= 3)
-    assert backups.target()["job"]["progress"] == {"phase": "sending content", "done": 0, "total": 12 * MIB,
-                                                   "unit": "bytes"}
+    assert backups.target()["job"]["progress"] == {
+        "phase": "sending content",
+        "done": 0,
+        "total": 12 * MIB,
+        "unit": "bytes",
+    }
     logs = {name: cluster.folder / f"{name}.log" for name in cluster.names}
     seen = {name: log.stat().st_size for name, log in logs.items()}
     backups.put("garbage", 3 * MIB)
     cluster.sftp("n1", "rm doomed\nrm garbage\n")
     for name, log in logs.items():
-        wait_for("a sweep", lambda name=name, log=log: b"garbage collection:" in log.read_bytes()[seen[name]:])
+        wait_for("a sweep", lambda name=name, log=log: b"garbage collection:" in log.read_bytes()[seen[name] :])
     s3_proxy.heal()
     job = backups.ended()
     assert (job["state"], job["attempt"], sorted(job["result"]["members"])) == ("done", 1, cluster.names)
     assert backups.extracted() == {"doomed": doomed}
     assert backups.states() == ["good"]
     assert "append-only" in backups.error("prune", "t")
-    assert "append-only" in backups.error("target", "passphrase", "t", *backups.where[-2:], "--new-passphrase-file",
-                                          str(private_file(tmp_path / "new", "another passphrase")))
+    assert "append-only" in backups.error(
+        "target",
+        "passphrase",
+        "t",
+        *backups.where[-2:],
+        "--new-passphrase-file",
+        str(private_file(tmp_path / "new", "another passphrase")),
+    )
     assert not [request for request in s3_proxy.requests if request.method == "DELETE"]
 
 
@@ -77,8 +93,9 @@ def test_a_run_to_an_append_only_bucket_is_taken_over_without_deleting_anything(
 
 def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy, tmp_path):
     backups, target = Backups(lone, tmp_path), s3_proxy.target()
-    assert "loopback address" in backups.error("target", "add", "t", *target.arguments, "--passphrase-file",
-                                               str(backups.passphrase))
+    assert "loopback address" in backups.error(
+        "target", "add", "t", *target.arguments, "--passphrase-file", str(backups.passphrase)
+    )
     assert not s3_proxy.requests
     backups.add(target)
     data = backups.put("data", 6 * MIB)
@@ -161,9 +178,14 @@ def test_a_repository_has_one_passphrase_and_one_cluster(clusters, backup_sshd, 
     theirs = Backups(clusters(1, name="theirs", replicas=1), tmp_path)  # another template, with another cluster id
     target = backup_sshd.target()
     assert ours.add(target, "--schedule", "* * * * * *", "--keep-last", "1")["is_new"]
-    wait_for("a scheduled prune of a scheduled backup", lambda: any(
-        job["kind"] == "prune" and job["state"] == "done" and job["result"]["removed"]
-        for job in ours.json("jobs", "t")["jobs"]), 120)
+    wait_for(
+        "a scheduled prune of a scheduled backup",
+        lambda: any(
+            job["kind"] == "prune" and job["state"] == "done" and job["result"]["removed"]
+            for job in ours.json("jobs", "t")["jobs"]
+        ),
+        120,
+    )
     ours.json("target", "set", "t", "--schedule", "off")
     ours.ended()
     old = private_file(tmp_path / "old", ours.passphrase.read_text())

@@ -17,8 +17,9 @@ from tests.support.cluster.harness import Cluster
 
 LARGE_BYTES = tiers.scaled(1, 5) << 20
 needs_restic = pytest.mark.skipif(shutil.which("restic") is None, reason="restic is missing: apt-get install restic")
-needs_duplicity = pytest.mark.skipif(shutil.which("duplicity") is None,
-                                     reason="duplicity is missing: apt-get install duplicity")
+needs_duplicity = pytest.mark.skipif(
+    shutil.which("duplicity") is None, reason="duplicity is missing: apt-get install duplicity"
+)
 
 
 @pytest.fixture
@@ -37,8 +38,17 @@ def test_restic_backs_up_checks_restores_and_prunes(shared_cluster: Cluster, sou
 
     def restic(door: Door, *words: object) -> str:
         ssh = shlex.join(["ssh", "-p", str(door.port), *door.ssh_options(), f"{door.user}@{door.host}", "-s", "sftp"])
-        return run("restic", "--no-cache", "-r", "sftp:demo@any:/backups-restic", "-o", f"sftp.command={ssh}", *words,
-                   RESTIC_PASSWORD="of this test", HOME=str(tmp_path))
+        return run(
+            "restic",
+            "--no-cache",
+            "-r",
+            "sftp:demo@any:/backups-restic",
+            "-o",
+            f"sftp.command={ssh}",
+            *words,
+            RESTIC_PASSWORD="of this test",
+            HOME=str(tmp_path),
+        )
 
     restic(one, "init")
     restic(one, "backup", source)
@@ -58,8 +68,18 @@ def test_duplicity_backs_up_verifies_and_restores(shared_cluster: Cluster, sourc
 
     def duplicity(door: Door, *words: object, before: tuple[object, ...] = (), after: tuple[object, ...] = ()) -> str:
         store = f"sftp://{door.user}@{door.host}:{door.port}/backups-duplicity"
-        return run("duplicity", *words, "--no-encryption", "--archive-dir", tmp_path / "archive", *before, store,
-                   *after, FTP_PASSWORD=door.password, HOME=str(tmp_path))
+        return run(
+            "duplicity",
+            *words,
+            "--no-encryption",
+            "--archive-dir",
+            tmp_path / "archive",
+            *before,
+            store,
+            *after,
+            FTP_PASSWORD=door.password,
+            HOME=str(tmp_path),
+        )
 
     os.utime(source / "large", (1e9, 1e9))  # duplicity overlooks a change that leaves the mtime in the same second
     duplicity(one, "full", before=(source,))

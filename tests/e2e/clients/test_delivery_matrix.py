@@ -50,8 +50,10 @@ from tests.support.cluster.haproxy import HAPROXY, haproxy
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.suite.ports import own_address
 
-pytestmark = [pytest.mark.soak,
-              pytest.mark.skipif(not (NGINX and HAPROXY), reason="a proxy is missing: ./scripts/setup workflows")]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.skipif(not (NGINX and HAPROXY), reason="a proxy is missing: ./scripts/setup workflows"),
+]
 
 HAPROXY_PORT = 2121
 
@@ -73,8 +75,11 @@ class Site(MatrixSite):
         """Creates the users, folders and rules, and trusts the proxies."""
         run = self.cluster.run
         demo = json.loads(run("export", "--with-hashes", "-o", "json").stdout)["users"]["demo"]
-        groups = {"copy": {}, "move": {"grants": [{**grant("inbox", "drop-box"), "subdirectory": "/{user}"}]},
-                  "unclean": {}}
+        groups = {
+            "copy": {},
+            "move": {"grants": [{**grant("inbox", "drop-box"), "subdirectory": "/{user}"}]},
+            "unclean": {},
+        }
         users = {"demo": {**demo, "grants": [grant("delivered", "all")]}}
         for cell in cells:
             action = "move" if cell.destination.is_drop_box else "copy"
@@ -82,8 +87,19 @@ class Site(MatrixSite):
         document = {"folders": {"inbox": {}, "delivered": {}}, "groups": groups, "users": users}
         run("apply", "-f", "-", input=json.dumps(document).encode())
         for action in ("copy", "move"):
-            run("rule", "add", action, "--on", "upload", "--group", action, "--attempts", ATTEMPTS,
-                "--do", action + " to=/:delivered/{{user}}/{{key}}/{{name}}")
+            run(
+                "rule",
+                "add",
+                action,
+                "--on",
+                "upload",
+                "--group",
+                action,
+                "--attempts",
+                ATTEMPTS,
+                "--do",
+                action + " to=/:delivered/{{user}}/{{key}}/{{name}}",
+            )
         run("group", "set", "unclean", "--ftp-allow-unclean-close")
         run("config", "set", "proxy.trusted", self.proxies[FTPS][0])
         run("config", "set", "https.trusted_proxies", self.proxies[HTTPS][0])
@@ -131,8 +147,12 @@ class Trial:
         has_succeeded = self._attempt(self._site.entrances(client.protocol, self._cell.has_proxy)[0], resume)
         assert has_succeeded != bool(client.refusal), "not refused" if has_succeeded else "failed without a cut"
         if client.refusal:
-            wait_for("the cause in a failure record", lambda: re.search(
-                client.refusal, json.dumps(api(self._cluster, "audit", user=self._user, kind="upload_failed"))))
+            wait_for(
+                "the cause in a failure record",
+                lambda: re.search(
+                    client.refusal, json.dumps(api(self._cluster, "audit", user=self._user, kind="upload_failed"))
+                ),
+            )
         return DELIVERED if has_succeeded else REFUSED
 
     def _run_cut(self) -> str:
@@ -149,8 +169,13 @@ class Trial:
         site, client = self._site, self._cell.client
         _, ports = site.entrances(client.protocol, self._cell.has_proxy)
         self._turn += 1
-        door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
-                       port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
+        door = replace(
+            doors(self._cluster, self._local.parent)[0],
+            user=self._user,
+            host=host,
+            port=ports[self._turn % len(ports)],
+            known_hosts=site.folder / "known_hosts",
+        )
         job = Job(client.protocol, door, self._local, self._remote, site.folder, resume)
         has_succeeded, output = client.upload(job)
         report = f"{'resume' if resume else 'upload'} {'succeeded' if has_succeeded else 'failed'}"
@@ -167,9 +192,13 @@ class Trial:
 
     def _wait_for_rules(self) -> list[str]:
         """Returns the errors of the user's failed events."""
+
         def events(state: str) -> list[dict[str, Any]]:
-            return [event for event in api(self._cluster, "events", state=state, limit=MAX_EVENTS)["events"]
-                    if event["facts"]["user"] == self._user]
+            return [
+                event
+                for event in api(self._cluster, "events", state=state, limit=MAX_EVENTS)["events"]
+                if event["facts"]["user"] == self._user
+            ]
 
         self._site.wait_for_logout(self._user)
         wait_for("the events", lambda: not events("waiting"))
@@ -185,8 +214,11 @@ class Trial:
             return []
         response.raise_for_status()
         with zipfile.ZipFile(io.BytesIO(response.content)) as archive:
-            return [self._describe(os.path.basename(entry.filename), archive.read(entry))
-                    for entry in archive.infolist() if not entry.is_dir()]
+            return [
+                self._describe(os.path.basename(entry.filename), archive.read(entry))
+                for entry in archive.infolist()
+                if not entry.is_dir()
+            ]
 
     def _stored(self) -> list[str]:
         """The published files at the destination. An administrator lists them, since the sender has its own view."""
@@ -212,18 +244,26 @@ Trials = dict[Cell, tuple[Trial, Future[str]]]
 
 
 @pytest.fixture(scope="module")
-def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
-           tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trials]:
+def trials(
+    request: pytest.FixtureRequest, module_clusters: Clusters, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Trials]:
     """Starts the cells that were selected, in the order of their tests."""
     selected = [item.callspec.params["cell"] for item in request.session.items if item.path == request.path]
     cells = [cell for cell in selected if not cell.client.missing]
     site = Site(module_clusters(3, start=False), tmp_path_factory.mktemp("deliveries"))
     site.start()
     site.configure(cells)
-    with (gateway_if_selected(site.cluster, "--ftp-advertise", site.advertised,
-                              "--ftp-passive-ports", f"{PASSIVE_PORTS[0][0]}-{PASSIVE_PORTS[0][-1]}"),
-          haproxy(site.cluster, site.proxies[FTPS][0]),
-          nginx(site.cluster, site.proxies[HTTPS][0], site.folder / "server.pem")):
+    with (
+        gateway_if_selected(
+            site.cluster,
+            "--ftp-advertise",
+            site.advertised,
+            "--ftp-passive-ports",
+            f"{PASSIVE_PORTS[0][0]}-{PASSIVE_PORTS[0][-1]}",
+        ),
+        haproxy(site.cluster, site.proxies[FTPS][0]),
+        nginx(site.cluster, site.proxies[HTTPS][0], site.folder / "server.pem"),
+    ):
         wait_for("HAProxy", lambda: is_listening(*site.proxies[FTPS]))
         pool = ThreadPoolExecutor(PARALLEL_CELLS)
         yield {cell: (trial := Trial(site, cell), pool.submit(trial.run)) for cell in cells}
@@ -232,7 +272,8 @@ def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
 
 @pytest.mark.parametrize("cell", CELLS, ids=str)
 def test_the_result_that_a_client_reports_matches_the_delivered_files(
-        trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
+    trials: Trials, cell: Cell, record_property: Callable[[str, str], None]
+) -> None:
     if cell.client.missing:
         pytest.skip(cell.client.missing)
     trial, result = trials[cell]

@@ -21,14 +21,16 @@ IN_SUITE = {
     "fsspec ranges by SFTP reads, larger file, another client than OpenSSH by SFTP",
     "fsspec ranges by SFTP reads, larger file, the sender",
     "OpenSSH by SFTP resumes, smaller file, another address",
-    "OpenSSH by SFTP resumes, smaller file, after a rename by another user"}
+    "OpenSSH by SFTP resumes, smaller file, after a rename by another user",
+}
 assert IN_SUITE <= set(map(str, CELLS))
 Trials = dict[Cell, tuple[Trial, Future[str]]]
 
 
 @pytest.fixture(scope="module")
-def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
-           tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trials]:
+def trials(
+    request: pytest.FixtureRequest, module_clusters: Clusters, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Trials]:
     """Starts the cells that were selected, in the order of their tests."""
     selected = [item.callspec.params["cell"] for item in request.session.items if item.path == request.path]
     cells = [cell for cell in selected if not cell.missing]
@@ -40,10 +42,13 @@ def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
     pool.shutdown(cancel_futures=True)
 
 
-@pytest.mark.parametrize("cell", [
-    pytest.param(cell, id=str(cell), marks=() if str(cell) in IN_SUITE else pytest.mark.soak) for cell in CELLS])
+@pytest.mark.parametrize(
+    "cell",
+    [pytest.param(cell, id=str(cell), marks=() if str(cell) in IN_SUITE else pytest.mark.soak) for cell in CELLS],
+)
 def test_readers_get_a_complete_file_after_an_interrupted_overwrite(
-        trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
+    trials: Trials, cell: Cell, record_property: Callable[[str, str], None]
+) -> None:
     if cell.missing:
         pytest.skip(cell.missing)
     trial, result = trials[cell]

@@ -56,8 +56,14 @@ def tree_in(folder: Path) -> Path:
 
 def cut_off(words: list[str], batch: str, is_time: Callable[[], Any], environment: dict[str, str]) -> None:
     """Runs a client until it is time, and kills it with its ssh: nobody can send a CLOSE."""
-    client = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                              start_new_session=True, env=environment)
+    client = subprocess.Popen(
+        words,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+        env=environment,
+    )
     assert client.stdin
     client.stdin.write(batch.encode())
     client.stdin.close()
@@ -103,8 +109,12 @@ def test_lftp_put_c(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     one, two, three = shared_cluster.names
     put = f"put -c {source} -o putc; bye"
     meter, environment = metered(tmp_path)
-    cut_off(lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S}; {put}"), "",
-            lambda: partial_size(shared_cluster, two, "putc") > DURABLE, environment)
+    cut_off(
+        lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S}; {put}"),
+        "",
+        lambda: partial_size(shared_cluster, two, "putc") > DURABLE,
+        environment,
+    )
     assert b"putc" not in listing(shared_cluster, two, "/")
     again, environment = metered(tmp_path)
     run(lftp(shared_cluster, two, tmp_path, put), "", environment)
@@ -119,8 +129,12 @@ def test_lftp_mirror_c(shared_cluster: Cluster, tmp_path: Path) -> None:
     tree = tree_in(tmp_path)
     before, mirror = charged(shared_cluster), f"mirror -R -c {tree} mirrored; bye"
     _, environment = metered(tmp_path)
-    cut_off(lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S // 2}; {mirror}"), "",
-            lambda: partial_size(shared_cluster, two, "mirrored/f1") > 0, environment)
+    cut_off(
+        lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S // 2}; {mirror}"),
+        "",
+        lambda: partial_size(shared_cluster, two, "mirrored/f1") > 0,
+        environment,
+    )
     assert listing(shared_cluster, two, "mirrored") == [b"f0"]
     again, environment = metered(tmp_path)
     run(lftp(shared_cluster, two, tmp_path, mirror), "", environment)
@@ -139,12 +153,27 @@ def test_rclone_restarts_an_interrupted_upload_and_leaves_no_partial(shared_clus
     def rclone(node: str, *words: str) -> list[str]:
         host, port = shared_cluster.node(node)["sftp"].rsplit(":", 1)
         about = shared_cluster.about
-        return ["rclone", "--config", "/dev/null", "--retries", "1", "--transfers", "1", *words,
-                str(tree), f":sftp,host={host},port={port},user=demo,key_file={about['users'][0]['key']},"
-                           f"known_hosts_file={about['known_hosts']},shell_type=none:cloned"]
+        return [
+            "rclone",
+            "--config",
+            "/dev/null",
+            "--retries",
+            "1",
+            "--transfers",
+            "1",
+            *words,
+            str(tree),
+            f":sftp,host={host},port={port},user=demo,key_file={about['users'][0]['key']},"
+            f"known_hosts_file={about['known_hosts']},shell_type=none:cloned",
+        ]
+
     before = charged(shared_cluster)
-    cut_off(rclone(one, "--bwlimit", f"{BYTES_PER_S // 2000}k", "copy"), "",
-            lambda: partial_size(shared_cluster, two, "cloned/f1") > 0, {**os.environ})
+    cut_off(
+        rclone(one, "--bwlimit", f"{BYTES_PER_S // 2000}k", "copy"),
+        "",
+        lambda: partial_size(shared_cluster, two, "cloned/f1") > 0,
+        {**os.environ},
+    )
     assert b"f1" not in listing(shared_cluster, two, "cloned")
     run(rclone(two, "copy"), "", {**os.environ})
     run(rclone(three, "check", "--download"), "", {**os.environ})
@@ -178,7 +207,7 @@ def test_winscp(shared_cluster: Cluster, tmp_path: Path, target_exists: bool) ->
         # It announces the size: nothing is longer for that.
         handle = await sftp.open_file(part, PUT, FileAttrs(size=size))
         numbers = send(sftp, handle, 0, SCALE * 3 * MIB)
-        for number in numbers[:SCALE * 75]:
+        for number in numbers[: SCALE * 75]:
             await sftp.answer(number)
         sftp.connection.abort()
         await sftp.connection.wait_closed()

@@ -81,8 +81,19 @@ def mount(door: Door, remote: str, point: Path) -> Iterator[subprocess.Popen[byt
     """The remote directory at `point`; gives sshfs."""
     point.mkdir()
     sshfs = subprocess.Popen(
-        ["sshfs", "-f", f"{door.user}@{door.host}:{remote}", point, "-p", str(door.port), *map(str, door.ssh_options()),
-         "-o", "idmap=user"], stdin=subprocess.DEVNULL)
+        [
+            "sshfs",
+            "-f",
+            f"{door.user}@{door.host}:{remote}",
+            point,
+            "-p",
+            str(door.port),
+            *map(str, door.ssh_options()),
+            "-o",
+            "idmap=user",
+        ],
+        stdin=subprocess.DEVNULL,
+    )
     try:
         wait_for("the mount", lambda: os.path.ismount(point) or sshfs.poll() is not None)
         yield sshfs
@@ -114,9 +125,14 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
     all_doors, remote = doors(cluster, folder), f"/synced {folder.name[:60]}"
     judge.make(all_doors[0], remote)
     with mount(all_doors[0], remote, folder / "here") as sshfs:
-        with subprocess.Popen([sys.executable, "-c", program, *words], cwd=folder / "here", stdout=subprocess.PIPE,
-                              stderr=subprocess.DEVNULL, env={**os.environ, "HOME": str(folder)},
-                              start_new_session=True) as process:
+        with subprocess.Popen(
+            [sys.executable, "-c", program, *words],
+            cwd=folder / "here",
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            env={**os.environ, "HOME": str(folder)},
+            start_new_session=True,
+        ) as process:
             assert process.stdout is not None
             said = [process.stdout.readline() for _ in range(SAID)]
             assert all(said), "the program ended by itself"
@@ -139,9 +155,15 @@ def sessions(cluster: Cluster) -> list[dict[str, str]]:
     return list(json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
 
 
-@pytest.mark.parametrize(("journal", "what"), [
-    ("delete", "client"), ("delete", "node"), pytest.param("truncate", "node", marks=pytest.mark.soak),
-    pytest.param("persist", "client", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("journal", "what"),
+    [
+        ("delete", "client"),
+        ("delete", "node"),
+        pytest.param("truncate", "node", marks=pytest.mark.soak),
+        pytest.param("persist", "client", marks=pytest.mark.soak),
+    ],
+)
 def test_a_database_keeps_all_committed_transactions(cluster: Cluster, tmp_path: Path, what: str, journal: str) -> None:
     left = break_mount(cluster, tmp_path, what, DATABASE, journal)
     with left.elsewhere() as there:

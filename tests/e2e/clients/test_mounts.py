@@ -112,9 +112,18 @@ def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_over
     door, old = home.doors[0], os.urandom(100_000)
 
     async def interrupt_an_overwrite() -> None:
-        async with (asyncssh.connect(door.host, door.port, username=door.user, client_keys=[door.key], config=[],
-                                     known_hosts=str(door.known_hosts), agent_path=None) as connection,
-                    connection.start_sftp_client() as sftp):
+        async with (
+            asyncssh.connect(
+                door.host,
+                door.port,
+                username=door.user,
+                client_keys=[door.key],
+                config=[],
+                known_hosts=str(door.known_hosts),
+                agent_path=None,
+            ) as connection,
+            connection.start_sftp_client() as sftp,
+        ):
             async with sftp.open(f"{home.remote}/a", "wb") as file:
                 await file.write(old)
             await (await sftp.open(f"{home.remote}/a", "wb")).write(b"new")
@@ -140,8 +149,10 @@ def test_a_git_repository_is_intact_on_another_node(home: Home) -> None:
     if IS_LONG:
         git(work, "gc", "-q")
     for name in ("index", "logs/HEAD", "packed-refs" if IS_LONG else "refs/heads/main"):
-        wait_for(f"the CLOSE of {name}, which is sent in the background",
-                 partial(home.has, 1, f"work/.git/{name}", (work / ".git" / name).read_bytes()))
+        wait_for(
+            f"the CLOSE of {name}, which is sent in the background",
+            partial(home.has, 1, f"work/.git/{name}", (work / ".git" / name).read_bytes()),
+        )
     there = home.at(1) / "work"
     git(there, "fsck", "--full", "--strict")
     assert git(there, "status", "--short") == ""
@@ -155,8 +166,21 @@ def test_a_git_repository_is_intact_on_another_node(home: Home) -> None:
 def test_an_rclone_mount_uploads_new_and_changed_files(home: Home) -> None:
     point, log = home.folder / "point", home.folder / "rclone.log"
     point.mkdir()
-    words = ["rclone", "mount", f"r:{home.remote}", str(point), "--vfs-cache-mode", "writes", "--vfs-write-back", "0s",
-             "--cache-dir", str(home.folder / "cache"), "-v", "--log-file", str(log)]
+    words = [
+        "rclone",
+        "mount",
+        f"r:{home.remote}",
+        str(point),
+        "--vfs-cache-mode",
+        "writes",
+        "--vfs-write-back",
+        "0s",
+        "--cache-dir",
+        str(home.folder / "cache"),
+        "-v",
+        "--log-file",
+        str(log),
+    ]
     with subprocess.Popen(words, env={**os.environ, **Rclone.settings(home.doors[0])}) as rclone:
         try:
             wait_for("the mount", lambda: os.path.ismount(point) or rclone.poll() is not None)

@@ -45,8 +45,15 @@ __all__ = ["shared_cluster", "old_keys"]
 
 
 FURTHER_IN_SUITE = {
-    "sftp": tuple(SCENARIOS), "scp -O": (tree, patterns), "pscp -scp": (tree,), "dropbear": (password,),
-    "rclone": (drop_box,), "curl": (resume_upload,), "psftp": (names,), "libssh": (names,)}
+    "sftp": tuple(SCENARIOS),
+    "scp -O": (tree, patterns),
+    "pscp -scp": (tree,),
+    "dropbear": (password,),
+    "rclone": (drop_box,),
+    "curl": (resume_upload,),
+    "psftp": (names,),
+    "libssh": (names,),
+}
 """The scenarios that the suite runs besides the round trip: all with OpenSSH, and where a client is peculiar."""
 
 
@@ -56,8 +63,12 @@ def matrix() -> Iterator[object]:
         in_suite = (round_trip, *FURTHER_IN_SUITE.get(client.name, ())) if client in CLIENTS else ()
         for scenario, verbs in SCENARIOS.items():
             if not client.lacks(*verbs):
-                yield pytest.param(client, scenario, id=f"{client.name}-{scenario.__name__}",
-                                   marks=() if scenario in in_suite else pytest.mark.soak)
+                yield pytest.param(
+                    client,
+                    scenario,
+                    id=f"{client.name}-{scenario.__name__}",
+                    marks=() if scenario in in_suite else pytest.mark.soak,
+                )
 
 
 @pytest.fixture(scope="module")
@@ -65,9 +76,20 @@ def shared_folder(shared_cluster: Cluster, old_keys: None) -> None:
     """Two users with the demo user's keys and password."""
     demo = json.loads(shared_cluster.run("export", "--with-hashes", "-o", "json").stdout)["users"]["demo"]
     whole = {"folder": "table", "at": "/shared", "rights": "all"}
-    shared_cluster.run("apply", "-f", "-", input=json.dumps({"folders": {"table": {}}, "users": {
-        CLERK: {**demo, "grants": [whole]},
-        PARTNER: {**demo, "grants": [whole, {**whole, "path": "/drop", "rights": "drop-box"}]}}}).encode())
+    shared_cluster.run(
+        "apply",
+        "-f",
+        "-",
+        input=json.dumps(
+            {
+                "folders": {"table": {}},
+                "users": {
+                    CLERK: {**demo, "grants": [whole]},
+                    PARTNER: {**demo, "grants": [whole, {**whole, "path": "/drop", "rights": "drop-box"}]},
+                },
+            }
+        ).encode(),
+    )
     shared_cluster.sftp("n1", "mkdir /shared/drop\n", user=CLERK)
 
 
@@ -80,25 +102,40 @@ def test_library(shared_cluster: Cluster, tmp_path: Path, client: Library) -> No
     place = Place(doors(shared_cluster, tmp_path), f"/library {client.name}", tmp_path)
     one, two, three = place.doors
     remote, large, small = f"{place.remote}/{ODD_NAME}", place.file("large", 2 * MIB + 7), place.file("small", 99)
-    told = client.do(one, ("put", large, remote), ("put", small, f"{place.remote}/small"),
-                     ("get", remote, tmp_path / "back"), ("names", place.remote))
+    told = client.do(
+        one,
+        ("put", large, remote),
+        ("put", small, f"{place.remote}/small"),
+        ("get", remote, tmp_path / "back"),
+        ("names", place.remote),
+    )
     assert (tmp_path / "back").read_bytes() == place.seen(two, remote).read_bytes() == large.read_bytes()
     assert set(told) - {".", ".."} == {ODD_NAME, "small"}
-    told = client.do(three, ("put", small, remote), ("get", remote, tmp_path / "again"), ("remove", remote),
-                     ("rename", f"{place.remote}/small", f"{place.remote}/renamed"), ("names", place.remote),
-                     by_password=True)
+    told = client.do(
+        three,
+        ("put", small, remote),
+        ("get", remote, tmp_path / "again"),
+        ("remove", remote),
+        ("rename", f"{place.remote}/small", f"{place.remote}/renamed"),
+        ("names", place.remote),
+        by_password=True,
+    )
     assert (tmp_path / "again").read_bytes() == small.read_bytes()
     assert set(told) - {".", ".."} == {"renamed"} == judge.names(one, place.remote)
 
 
 @pytest.mark.parametrize(("client", "scenario"), list(matrix()))
 @pytest.mark.usefixtures("shared_folder")
-def test_client(shared_cluster: Cluster, tmp_path: Path, client: Client,
-                scenario: Callable[[Client, Place], None]) -> None:
+def test_client(
+    shared_cluster: Cluster, tmp_path: Path, client: Client, scenario: Callable[[Client, Place], None]
+) -> None:
     if client.missing():
         pytest.skip(client.missing())
     own = tmp_path / "client"
     own.mkdir()
-    place = Place([replace(door, user=PARTNER) for door in doors(shared_cluster, own)],
-                  f"/shared/{client.name} {scenario.__name__}", tmp_path)
+    place = Place(
+        [replace(door, user=PARTNER) for door in doors(shared_cluster, own)],
+        f"/shared/{client.name} {scenario.__name__}",
+        tmp_path,
+    )
     scenario(client, place)

@@ -57,8 +57,10 @@ def test_lftp_gets_segments_and_mirrors_what_changed(shared_cluster: Cluster, pl
     judge.put(replace(one, user=user), local, "/large")
     with ThreadPoolExecutor(1) as pool:
         getting = pool.submit(lftp._do, replace(two, user=user), f"pget -n 3 /large -o {place.folder}/back")
-        wait_for("the upload, and two segments at least", lambda: len(
-            {record["session"] for record in shared_cluster.audit("--kind", "open", "--user", user)}) >= 3)
+        wait_for(
+            "the upload, and two segments at least",
+            lambda: len({record["session"] for record in shared_cluster.audit("--kind", "open", "--user", user)}) >= 3,
+        )
         shared_cluster.run("user", "set", user, "--download-rate", "0")
         getting.result()
     assert (place.folder / "back").read_bytes() == local.read_bytes()
@@ -86,8 +88,12 @@ def test_rclone_syncs_and_finds_what_differs(place: Place) -> None:
     (tree / "sub" / "goes").rename(tree / "came")
     rclone._do(two, "sync", str(tree), f"r:{remote}")
     judge.get_tree(three, remote, place.folder / "seen")
-    assert contents(place.folder / "seen") == {"stays": b"stays", "changes": b"now other", "came": b"sub/goes",
-                                               "sub": None}
+    assert contents(place.folder / "seen") == {
+        "stays": b"stays",
+        "changes": b"now other",
+        "came": b"sub/goes",
+        "sub": None,
+    }
     rclone._do(three, "check", "--download", str(tree), f"r:{remote}")
     (place.folder / "other").write_text("NOW OTHER")
     judge.put(one, place.folder / "other", f"{remote}/changes")

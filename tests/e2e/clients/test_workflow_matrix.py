@@ -94,8 +94,9 @@ class Cell:
         return grants
 
 
-OTHER_SENDERS = [one_by_one(client) for client in (*CLIENTS, *LIBRARIES)
-                 if client.name not in {sender.name for sender in SENDERS}]
+OTHER_SENDERS = [
+    one_by_one(client) for client in (*CLIENTS, *LIBRARIES) if client.name not in {sender.name for sender in SENDERS}
+]
 FILE_CELLS = [Cell(client, column) for client in (*SENDERS, *OTHER_SENDERS, Push()) for column in DESTINATIONS]
 BACKUPS = (Restic("restic", "restic"), Restic("current restic", str(CURRENT / "restic")), Duplicity())
 BACKUP_CELLS = [Cell(client, column) for client in BACKUPS for column in DESTINATIONS]
@@ -104,15 +105,22 @@ CELLS = [*FILE_CELLS, *BACKUP_CELLS]
 
 def digests(folder: Path) -> dict[str, str]:
     """The SHA-256 of every file below a local directory, by relative path."""
-    return {str(path.relative_to(folder)): hashlib.sha256(path.read_bytes()).hexdigest()
-            for path in folder.rglob("*") if path.is_file()}
+    return {
+        str(path.relative_to(folder)): hashlib.sha256(path.read_bytes()).hexdigest()
+        for path in folder.rglob("*")
+        if path.is_file()
+    }
 
 
 def finished_events(cluster: Cluster, rule: str, user: str) -> list[dict[str, Any]]:
     """The facts of a user's events, once none of them waits. Fails if an action failed."""
+
     def events() -> list[dict[str, Any]]:
-        return [event for event in api(cluster, "events", rule=rule, limit=MAX_EVENTS)["events"]
-                if event["facts"]["user"] == user]
+        return [
+            event
+            for event in api(cluster, "events", rule=rule, limit=MAX_EVENTS)["events"]
+            if event["facts"]["user"] == user
+        ]
 
     wait_for(f"the events of {rule}", lambda: all(event["state"] != "waiting" for event in events()))
     finished = events()
@@ -163,11 +171,32 @@ class Matrix:
         run("retention", "keepers", "token:one", "token:two")
         run("retention", "set", f"/:{WRITE_ONCE.name}", "--write-once", "forever")
         for destination in destinations:
-            run("rule", "add", destination.name, "--on", "upload", "--folder", destination.name, "--attempts", ATTEMPTS,
-                "--do", destination.action + " to=/:delivered/{{user}}/{{key}}{{path}}")
+            run(
+                "rule",
+                "add",
+                destination.name,
+                "--on",
+                "upload",
+                "--folder",
+                destination.name,
+                "--attempts",
+                ATTEMPTS,
+                "--do",
+                destination.action + " to=/:delivered/{{user}}/{{key}}{{path}}",
+            )
             if destination.browser:
-                run("rule", "add", f"scan-{destination.name}", "--on", "inspect", "--folder", destination.name,
-                    destination.browser, "--do", f"http url=http://{address}/")
+                run(
+                    "rule",
+                    "add",
+                    f"scan-{destination.name}",
+                    "--on",
+                    "inspect",
+                    "--folder",
+                    destination.name,
+                    destination.browser,
+                    "--do",
+                    f"http url=http://{address}/",
+                )
         self.cluster.settle()
 
     def configure_push(self, partner: Cluster, cells: list[Cell]) -> None:
@@ -181,9 +210,20 @@ class Matrix:
                 outbox = f"{cell.user}-{node}"
                 partner.run("folder", "add", outbox)
                 partner.run("folder", "grant", outbox, "--user", "demo", "--rights", "all")
-                partner.run("rule", "add", outbox, "--on", "upload", "--folder", outbox, "--attempts", ATTEMPTS, "--do",
-                            f"push server={address} user={cell.user} key=@{door.key} to={cell.remote}/{node}/ "
-                            f"host_key=SHA256:{door.fingerprint.rstrip('=')}")
+                partner.run(
+                    "rule",
+                    "add",
+                    outbox,
+                    "--on",
+                    "upload",
+                    "--folder",
+                    outbox,
+                    "--attempts",
+                    ATTEMPTS,
+                    "--do",
+                    f"push server={address} user={cell.user} key=@{door.key} to={cell.remote}/{node}/ "
+                    f"host_key=SHA256:{door.fingerprint.rstrip('=')}",
+                )
         partner.settle()
 
     def sources(self, cell: Cell) -> list[Path]:
@@ -210,8 +250,10 @@ class Matrix:
     def _push(self, cell: Cell) -> None:
         assert self._partner is not None
         outboxes = {f"{cell.user}-{source.name}": source for source in self.sources(cell)}
-        self._partner.sftp("n1", "".join(f"put {file} /{outbox}/\n" for outbox, source in outboxes.items()
-                                         for file in files_in(source)))
+        self._partner.sftp(
+            "n1",
+            "".join(f"put {file} /{outbox}/\n" for outbox, source in outboxes.items() for file in files_in(source)),
+        )
         for outbox in outboxes:
             assert len(finished_events(self._partner, outbox, "demo")) == len(SIZES)
 
@@ -221,8 +263,15 @@ class Matrix:
             pytest.skip(cell.client.missing)
         self.uploads[cell].result()
         wait_for("the end of the sessions", lambda: not api(self.cluster, "sessions", user=cell.user)["sessions"])
-        wait_for("the verdicts", lambda: not any(
-            f"/{cell.user}/" in held["file"] for held in api(self.cluster, "inspections", limit=MAX_EVENTS)["held"]))
+        wait_for(
+            "the verdicts",
+            lambda: (
+                not any(
+                    f"/{cell.user}/" in held["file"]
+                    for held in api(self.cluster, "inspections", limit=MAX_EVENTS)["held"]
+                )
+            ),
+        )
         events = finished_events(self.cluster, cell.destination.name, cell.user)
 
         by_event, left, by_path = scratch / "by-event", scratch / "left", scratch / "by-path"
@@ -254,9 +303,14 @@ def inspector() -> Iterator[ThreadingHTTPServer]:
 
 
 @pytest.fixture(scope="module")
-def matrix(request: pytest.FixtureRequest, shared_cluster: Cluster, old_keys: None,
-           module_clusters: Clusters, inspector: ThreadingHTTPServer,
-           tmp_path_factory: pytest.TempPathFactory) -> Iterator[Matrix]:
+def matrix(
+    request: pytest.FixtureRequest,
+    shared_cluster: Cluster,
+    old_keys: None,
+    module_clusters: Clusters,
+    inspector: ThreadingHTTPServer,
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[Matrix]:
     """Starts the uploads of the cells that were selected, in the order of their tests."""
     selected = [item.callspec.params["cell"] for item in request.session.items if item.path == request.path]
     cells = [cell for cell in selected if not cell.client.missing]

@@ -32,8 +32,11 @@ from tests.support.https.pebble import Pebble
 from tests.support.partners.proxies import Tinyproxy
 from tests.support.suite import forked
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(why_not()), reason=why_not()),
-              pytest.mark.timings({"features.acme.service.CHECK_DUE_S": 0.5})]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.timings({"features.acme.service.CHECK_DUE_S": 0.5}),
+]
 
 KNOWN_HOST_KEYS = {"acme": "ssh-ed25519", "globex": "rsa-sha2-512"}
 """Each partner's client knows only one key of the old server."""
@@ -59,9 +62,13 @@ class Company:
             self.partner.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / f"{user}.key")
             (self.folder / f"{user}.config").write_text(
                 f"User {user}\nIdentityFile {self.folder}/{user}.key\nIdentitiesOnly yes\nStrictHostKeyChecking yes\n"
-                f"UserKnownHostsFile {self.folder}/{user}.known_hosts\nHostKeyAlgorithms {algorithm}\n")
-        self.old = OldServer(self.network.add(PUBLIC), self.folder / "old",
-                             {user: self.folder / f"{user}.key.pub" for user in KNOWN_HOST_KEYS})
+                f"UserKnownHostsFile {self.folder}/{user}.known_hosts\nHostKeyAlgorithms {algorithm}\n"
+            )
+        self.old = OldServer(
+            self.network.add(PUBLIC),
+            self.folder / "old",
+            {user: self.folder / f"{user}.key.pub" for user in KNOWN_HOST_KEYS},
+        )
         for user in KNOWN_HOST_KEYS:
             out = self.old.home(user) / "out"
             (out / "empty").mkdir(parents=True)
@@ -80,8 +87,9 @@ class Company:
             self.cluster.start()
         self.cluster.run("config", "set", "https.public_url", f"https://{PUBLIC}")
         self.cluster.run("config", "set", "ftp.public_address", PUBLIC)
-        self.gateways = [DmzGateway(self.cluster, f"dmz{number}", self.network.add(f"{DMZ}.{10 + number}"))
-                         for number in (1, 2)]
+        self.gateways = [
+            DmzGateway(self.cluster, f"dmz{number}", self.network.add(f"{DMZ}.{10 + number}")) for number in (1, 2)
+        ]
         for gateway in self.gateways:
             gateway.start()
 
@@ -107,6 +115,7 @@ class Company:
 
     def holder(self, *gateways: DmzGateway) -> DmzGateway:
         """Waits until exactly one gateway has the public address, and that is one of these."""
+
         def find() -> DmzGateway | None:
             holders = [gateway for gateway in self.gateways if gateway.host.has(PUBLIC)]
             return holders[0] if len(holders) == 1 and holders[0] in gateways else None
@@ -124,15 +133,29 @@ class Company:
         return self.partner.run(*self.sftp_words(user, *options), input=batch).stdout.decode()
 
     def curl(self, *words: object, ca: object = None) -> bytes:
-        return self.partner.run("curl", "-q", "-sS", "--fail", "--noproxy", "*", "--ssl-reqd", "--cacert",
-                                ca or self.cluster.ca, "--user", ":".join(demo_login(self.cluster)), *words).stdout
+        return self.partner.run(
+            "curl",
+            "-q",
+            "-sS",
+            "--fail",
+            "--noproxy",
+            "*",
+            "--ssl-reqd",
+            "--cacert",
+            ca or self.cluster.ca,
+            "--user",
+            ":".join(demo_login(self.cluster)),
+            *words,
+        ).stdout
 
     def view(self, user: str, label: str) -> dict[str, Any]:
         """What a partner can see: names, content, the files' modes and times, and where the link leads."""
         copy = self.folder / f"{user}-{label}"
         self.sftp(user, f"get -rp / {copy}\nget out/latest {copy}/followed")
-        return {name: data and (data, (copy / name).stat().st_mode, name == "followed" or (copy / name).stat().st_mtime)
-                for name, data in contents(copy).items()}
+        return {
+            name: data and (data, (copy / name).stat().st_mode, name == "followed" or (copy / name).stat().st_mtime)
+            for name, data in contents(copy).items()
+        }
 
     def begin_upload(self, user: str, file: Path) -> subprocess.Popen[bytes]:
         """Returns the client of a slow upload into `in`, when it has sent CUT_AFTER_BYTES."""
@@ -194,7 +217,8 @@ def test_an_unchanged_client_sees_its_old_files(company: Company, user: str) -> 
     after = company.view(user, "after")
     assert {name: after.get(name, "missing") for name in before} == before
     assert {host_of(record) for record in company.cluster.audit("--kind", "login", "--user", user)} == {
-        company.partner.address}
+        company.partner.address
+    }
 
 
 def test_ftps_and_https_use_the_same_address(company: Company) -> None:
@@ -205,7 +229,9 @@ def test_ftps_and_https_use_the_same_address(company: Company) -> None:
     assert company.curl("--disable-epsv", "--no-ftp-skip-pasv-ip", f"ftp://{PUBLIC}/by-https") == file.read_bytes()
     logins = company.cluster.audit("--kind", "login", "--user", "demo")
     assert {(record["protocol"], host_of(record)) for record in logins} == {
-        ("ftps", company.partner.address), ("https", company.partner.address)}
+        ("ftps", company.partner.address),
+        ("https", company.partner.address),
+    }
 
 
 def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(company: Company) -> None:
@@ -213,8 +239,9 @@ def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(com
     cluster.run("connection", "add", "nas", company.nas / "orders")
     cluster.run("folder", "add", "unpacked")
     cluster.run("rule", "add", "unpack", "--on", "upload", "--names", "*.zip", "--do", "unzip to=/:unpacked/{{stem}}/")
-    cluster.run("rule", "add", "deliver", "--on", "upload", "--folder", "unpacked",
-                "--do", "push connection=nas to={{path}}")
+    cluster.run(
+        "rule", "add", "deliver", "--on", "upload", "--folder", "unpacked", "--do", "push connection=nas to={{path}}"
+    )
     with zipfile.ZipFile(archive := company.folder / "monday.zip", "w") as writer:
         for name, data in entries.items():
             writer.writestr(name, data)
@@ -238,9 +265,11 @@ def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(com
 def test_a_client_resumes_through_the_other_gateway(company: Company, failure: str) -> None:
     company.cluster.run("user", "set", "globex", "--max-sessions", "1")
     file, lost = company.file(failure, 3 * CUT_AFTER_BYTES), company.holder(*company.gateways)
-    fail, repair = {"killed": (partial(kill, lost.process), lost.start),
-                    "unplugged": [partial(company.network.plug, lost.host, is_in) for is_in in (False, True)],
-                    "keepalived-stopped": (lost.keepalived.terminate, lost.start_keepalived)}[failure]
+    fail, repair = {
+        "killed": (partial(kill, lost.process), lost.start),
+        "unplugged": [partial(company.network.plug, lost.host, is_in) for is_in in (False, True)],
+        "keepalived-stopped": (lost.keepalived.terminate, lost.start_keepalived),
+    }[failure]
     client = company.begin_upload("globex", file)
     fail()
     try:
@@ -266,10 +295,34 @@ def test_a_pull_job_reaches_the_internet_only_through_the_proxy(company: Company
     (bank.home("us") / "in/statement.xml").write_text("<balance/>")
     with company.inside.entered(), pytest.raises(TimeoutError):
         socket.create_connection((bank.host.address, 22), 0.5)
-    run("connection", "add", "bank", f"sftp://us@{bank.host.address}/in", "--key-file", key,
-        "--host-key", bank.root / "etc/ssh/ssh_host_ed25519_key.pub")
-    run("job", "add", "statements", "--connection", "bank", "--user", "demo", "--to", "/", "--every", "1h",
-        "--after", "delete", "--disabled", "--stable-for", "0")
+    run(
+        "connection",
+        "add",
+        "bank",
+        f"sftp://us@{bank.host.address}/in",
+        "--key-file",
+        key,
+        "--host-key",
+        bank.root / "etc/ssh/ssh_host_ed25519_key.pub",
+    )
+    run(
+        "job",
+        "add",
+        "statements",
+        "--connection",
+        "bank",
+        "--user",
+        "demo",
+        "--to",
+        "/",
+        "--every",
+        "1h",
+        "--after",
+        "delete",
+        "--disabled",
+        "--stable-for",
+        "0",
+    )
     run("job", "run", "statements")
     assert company.curl(f"https://{PUBLIC}/files/statement.xml") == b"<balance/>"
     assert not contents(bank.home("us") / "in") and company.proxy.tunnels(22)
@@ -277,9 +330,13 @@ def test_a_pull_job_reaches_the_internet_only_through_the_proxy(company: Company
 
 def test_a_certificate_is_issued_and_renewed_through_the_gateway(company: Company) -> None:
     """Pebble runs on the members' host, but finds only the public address for the name."""
+
     def certificate() -> bytes | None:
-        with suppress(ssl.SSLCertVerificationError), socket.create_connection((PUBLIC, 443), 60) as plain, \
-                ssl.create_default_context(cafile=ca.root).wrap_socket(plain, server_hostname=NAME) as secured:
+        with (
+            suppress(ssl.SSLCertVerificationError),
+            socket.create_connection((PUBLIC, 443), 60) as plain,
+            ssl.create_default_context(cafile=ca.root).wrap_socket(plain, server_hostname=NAME) as secured,
+        ):
             return secured.getpeercert(binary_form=True)
         return None
 

@@ -27,8 +27,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     plan = cluster.folder / PLAN
     try:
         first = cluster.dev = subprocess.Popen([*RAFTMFT, "dev", "--dir", str(cluster.folder), *cluster.options])
-        wait_for("a part of the setup", lambda: first.poll() is not None or (
-            plan.exists() and json.loads(plan.read_bytes())[EXAMPLE_STEPS] >= 2), 180)
+        wait_for(
+            "a part of the setup",
+            lambda: first.poll() is not None or (plan.exists() and json.loads(plan.read_bytes())[EXAMPLE_STEPS] >= 2),
+            180,
+        )
         first.send_signal(signal.SIGINT)
         assert first.wait() == 0
         yield cluster.start()

@@ -29,9 +29,16 @@ def readable_python() -> str:
     """A Python that the owner of the directories can run the program with, or ""."""
     for python in (sys.executable, "/usr/bin/python3"):
         done = subprocess.run(
-            [python, "-c", f"import os; os.setegid({OWNER}); os.seteuid({OWNER}); open(os.__file__); "
-             "import trio, cryptography.x509, blake3, msgpack, raftmft.cli.main"],
-            capture_output=True, cwd="/", env={"PYTHONPATH": ":".join(map(str, PROGRAM))})
+            [
+                python,
+                "-c",
+                f"import os; os.setegid({OWNER}); os.seteuid({OWNER}); open(os.__file__); "
+                "import trio, cryptography.x509, blake3, msgpack, raftmft.cli.main",
+            ],
+            capture_output=True,
+            cwd="/",
+            env={"PYTHONPATH": ":".join(map(str, PROGRAM))},
+        )
         if done.returncode == 0:
             return python
     return ""
@@ -112,8 +119,20 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
 
     (folder / "c").mkdir(mode=0o700)
     give(folder / "c")
-    restore = ("restore", str(secret / "backup"), "--key-export", str(secret / "export"), *phrase, "--data-dir",
-               str(folder / "c"), "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options())
+    restore = (
+        "restore",
+        str(secret / "backup"),
+        "--key-export",
+        str(secret / "export"),
+        *phrase,
+        "--data-dir",
+        str(folder / "c"),
+        "--advertise",
+        "127.0.0.1",
+        "--listen",
+        "127.0.0.1",
+        *port_options(),
+    )
     done(hosts, *restore)
     assert foreign(folder / "c") == []
 

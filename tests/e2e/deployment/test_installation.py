@@ -25,8 +25,10 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.machines import CHECKOUT, Machine, Machines, why_not
 from tests.support.manual.fences import labelled_blocks
 
-pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not() or "-"),
-              pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing")]
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=why_not() or "-"),
+    pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing"),
+]
 SYSTEM_MODULES = ("errno", "fcntl", "mmap", "os", "resource", "select", "signal", "socket", "ssl", "termios", "time")
 Status = dict[str, Any]
 CUT_OFF_LIMIT_S = 2.0
@@ -67,8 +69,13 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
     try:
         machines.open()
         a = machines.add("a", 1)
-        subprocess.run([sys.executable, "-m", "scripts.packaging", a.home, "--no-packages"], cwd=CHECKOUT, check=True,
-                       umask=0o077, env={**os.environ, "PIP_USER": "yes"})
+        subprocess.run(
+            [sys.executable, "-m", "scripts.packaging", a.home, "--no-packages"],
+            cwd=CHECKOUT,
+            check=True,
+            umask=0o077,
+            env={**os.environ, "PIP_USER": "yes"},
+        )
         a.run(f"umask 077\n{blocks['every host, install']}\nraftmft version")
         yield machines
     finally:
@@ -87,17 +94,23 @@ def test_the_installation_on_a_hardened_host_can_be_run_by_any_user_and_lists_it
 def test_the_build_trusts_the_cas_of_its_host_and_is_marked_as_in_use(machines) -> None:
     a, authority = machines.all[0], trustme.CA()
     authority.cert_pem.write_to_path(a.root / "etc/ssl/certs/ca-certificates.crt")
-    program = ("import subprocess, sys; from raftmft.outbound.tls import system_context as made; "
-               "print(len(made().get_ca_certs()), subprocess.call(['flock', '-n', sys.prefix, 'true']))")
+    program = (
+        "import subprocess, sys; from raftmft.outbound.tls import system_context as made; "
+        "print(len(made().get_ca_certs()), subprocess.call(['flock', '-n', sys.prefix, 'true']))"
+    )
     printed = a.run(f'unset SSL_CERT_FILE SSL_CERT_DIR; /usr/local/lib/raftmft/*-*/bin/python -I -c "{program}"').stdout
     assert printed == b"1 1\n"
 
 
 def test_the_builds_python_has_every_system_call_and_constant_that_raftmft_uses(machines) -> None:
     """It was compiled against old headers. A source file that quotes a name is assumed to handle its absence."""
-    used = {f"{module}.{name}" for path in (CHECKOUT / "raftmft").rglob("*.py") for text in [path.read_text()]
-            for module, name in re.findall(rf"(?<![\w.])({'|'.join(SYSTEM_MODULES)})\.(\w+)", text)
-            if hasattr(importlib.import_module(module), name) and f'"{name}"' not in text}
+    used = {
+        f"{module}.{name}"
+        for path in (CHECKOUT / "raftmft").rglob("*.py")
+        for text in [path.read_text()]
+        for module, name in re.findall(rf"(?<![\w.])({'|'.join(SYSTEM_MODULES)})\.(\w+)", text)
+        if hasattr(importlib.import_module(module), name) and f'"{name}"' not in text
+    }
     assert "socket.TCP_NODELAY" in used
     program = f"import {', '.join(SYSTEM_MODULES)}; {'; '.join(sorted(used))}"
     machines.all[0].run(f"/usr/local/lib/raftmft/*-*/bin/python -I -c '{program}'")
@@ -106,9 +119,20 @@ def test_the_builds_python_has_every_system_call_and_constant_that_raftmft_uses(
 def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Machine]:
     """A cluster of three and a client, by the page's lines alone; a person would only carry the files."""
     blocks = page_blocks()
-    assert list(blocks) == ["every host", "every host, install", "host A", "host A, tokens", "host B", "host C",
-                            "client, key", "host B, later", "client", "every host, port 22",
-                            "host A, a token for a witness", "every host, pip"], "all but the last are run below"
+    assert list(blocks) == [
+        "every host",
+        "every host, install",
+        "host A",
+        "host A, tokens",
+        "host B",
+        "host C",
+        "client, key",
+        "host B, later",
+        "client",
+        "every host, port 22",
+        "host A, a token for a witness",
+        "every host, pip",
+    ], "all but the last are run below"
     a = machines.all[0]
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])
@@ -127,9 +151,14 @@ def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Mach
 
 def sftp(client: Machine, host: Machine, batch: str, connect_s: int = 60) -> bool:
     """Whether the batch went well through that host."""
-    return client.run(f"echo '{batch}' | sftp -b - -P 2222 -i acme.key -o UserKnownHostsFile=known_hosts "
-                      f"-o HostKeyAlias=files -o ConnectTimeout={connect_s} acme@{host.address}",
-                      check=False).returncode == 0
+    return (
+        client.run(
+            f"echo '{batch}' | sftp -b - -P 2222 -i acme.key -o UserKnownHostsFile=known_hosts "
+            f"-o HostKeyAlias=files -o ConnectTimeout={connect_s} acme@{host.address}",
+            check=False,
+        ).returncode
+        == 0
+    )
 
 
 def api_status(host: Machine) -> Status:
@@ -149,20 +178,33 @@ def status_if(host: Machine, condition: Callable[[Status], bool]) -> Status | No
 
 
 def is_whole(document: Status) -> bool:
-    return (document.get("verdict") == "ok" and sorted(m["name"] for m in document["members"]) == ["a", "b", "c"]
-            and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"]))
+    return (
+        document.get("verdict") == "ok"
+        and sorted(m["name"] for m in document["members"]) == ["a", "b", "c"]
+        and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"])
+    )
 
 
 def wait_unlinked(a: Machine, b: Machine, c: Machine) -> None:
-    wait_for("no link with it", lambda: not any(
-        host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
-        for host in (a, b)))
+    wait_for(
+        "no link with it",
+        lambda: (
+            not any(
+                host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
+                for host in (a, b)
+            )
+        ),
+    )
 
 
 def assert_service_ends(removed: Machine, client: Machine) -> None:
     assert not sftp(client, removed, "ls"), "it serves nobody"
-    wait_for("its end, for good", lambda: not api_status(removed)
-             and removed.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
+    wait_for(
+        "its end, for good",
+        lambda: (
+            not api_status(removed) and removed.run("systemctl is-active raftmft", check=False).stdout == b"failed\n"
+        ),
+    )
     assert "was removed from its cluster" in removed.log
 
 
@@ -190,8 +232,10 @@ def steal_and_remove(a: Machine, b: Machine, c: Machine, client: Machine) -> Non
     refused_s = time.monotonic() - since
     tiers.assert_within(refused_s, CUT_OFF_LIMIT_S + 2 * dialling_s, "refusing the removed member's certificate")
     assert_service_ends(c, client)
-    print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
-          f"node ended by {time.monotonic() - since:.1f} s")
+    print(
+        f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
+        f"node ended by {time.monotonic() - since:.1f} s"
+    )
     join = c.run("raftmft join --token-file c.token --name c2 --advertise $C --data-dir /var/lib/again", check=False)
     # Which of the two it is told depends on whether the cluster key was changed by then.
     assert join.returncode == 1 and re.search(rb"already used|before the cluster key was rotated", join.stderr), join
@@ -218,8 +262,9 @@ def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machine
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
         wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(api_status(host)))
-    document = wait_for("all copies", lambda: status_if(
-        a, lambda status: status["verdict"] == "ok" and status["under_replicated"] == 0))
+    document = wait_for(
+        "all copies", lambda: status_if(a, lambda status: status["verdict"] == "ok" and status["under_replicated"] == 0)
+    )
     assert document["cluster"] == "files" and document["can_lose"]["members"] == 1 and document["leader"] in hosts
 
     # The leader's cable is drawn: the two others serve on, it says that it is alone, and it comes back.
@@ -231,14 +276,20 @@ def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machine
     print(f"the leader was cut off; an upload through another was done {time.monotonic() - since:.1f} s later")
     assert sftp(client, others[1], "get while.csv while.csv")
     assert (client.home / "while.csv").read_bytes() == (client.home / "report.csv").read_bytes()
-    wait_for("the others to call it dead", lambda: all(
-        status_if(host, lambda status: {m["name"]: m["state"] for m in status["members"]}[cut.name] == "dead")
-        for host in others))
+    wait_for(
+        "the others to call it dead",
+        lambda: all(
+            status_if(host, lambda status: {m["name"]: m["state"] for m in status["members"]}[cut.name] == "dead")
+            for host in others
+        ),
+    )
     assert others[0].json("raftmft status")["verdict"] == "degraded"
     wait_for("the lonely one to say so", lambda: cut.run("raftmft status", check=False).returncode == 4)
     cut.plug(True)
-    wait_for("all three again", lambda: all(is_whole(api_status(host)) for host in hosts.values())
-             and status_if(cut, is_whole))
+    wait_for(
+        "all three again",
+        lambda: all(is_whole(api_status(host)) for host in hosts.values()) and status_if(cut, is_whole),
+    )
     cut.run("raftmft status --wait ready")
     assert sftp(client, cut, "get while.csv back.csv")
     assert (client.home / "back.csv").read_bytes() == (client.home / "report.csv").read_bytes()

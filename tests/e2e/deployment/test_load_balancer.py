@@ -31,9 +31,14 @@ from tests.support.suite import forked
 
 pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(why_not()), reason=why_not())]
 
-WAYS = {"epsv": ("ftp://{}",), "pasv": ("ftp://{}", "--disable-epsv", "--no-ftp-skip-pasv-ip"),
-        "tls-1.2": ("ftp://{}", "--tls-max", "1.2"), "implicit": ("ftps://{}",), "https": ("https://{}/files",),
-        "sftp": ("sftp://{}", "--insecure")}
+WAYS = {
+    "epsv": ("ftp://{}",),
+    "pasv": ("ftp://{}", "--disable-epsv", "--no-ftp-skip-pasv-ip"),
+    "tls-1.2": ("ftp://{}", "--tls-max", "1.2"),
+    "implicit": ("ftps://{}",),
+    "https": ("https://{}/files",),
+    "sftp": ("sftp://{}", "--insecure"),
+}
 """The URL of the user's home directory, and options of curl."""
 
 
@@ -49,8 +54,9 @@ class Site:
             cluster.run("config", "set", key, PUBLIC)
         cluster.run("config", "set", "https.public_url", f"https://{PUBLIC}")
         self.login = demo_login(cluster)
-        self.gateways = [DmzGateway(cluster, f"dmz{number}", self.network.add(f"{DMZ}.{10 + number}"))
-                         for number in (1, 2)]
+        self.gateways = [
+            DmzGateway(cluster, f"dmz{number}", self.network.add(f"{DMZ}.{10 + number}")) for number in (1, 2)
+        ]
         for gateway in self.gateways:
             cluster.run("gateway", "set", gateway.name, "--pool", "public", "--require-session-reuse")
             gateway.start()
@@ -58,9 +64,13 @@ class Site:
         self.balancer = self.network.add(PUBLIC)
 
     def wait_for_pool(self):
-        wait_for("the pool", lambda: all(
-            row["state"] == "connected" and row["ftps"] and row["ftps"]["peers"]
-            for row in json.loads(self.cluster.run("gateway", "list", "-o", "json").stdout)))
+        wait_for(
+            "the pool",
+            lambda: all(
+                row["state"] == "connected" and row["ftps"] and row["ftps"]["peers"]
+                for row in json.loads(self.cluster.run("gateway", "list", "-o", "json").stdout)
+            ),
+        )
 
     def file(self, name, size):
         (self.folder / name).write_bytes(os.urandom(size))
@@ -68,8 +78,22 @@ class Site:
 
     def curl_words(self, way, name, *more):
         home, *options = WAYS[way]
-        return ["curl", "-q", "-sS", "--fail", "--noproxy", "*", "--ssl-reqd", "--cacert", self.cluster.ca, "--user",
-                ":".join(self.login), *options, *more, f"{home.format(PUBLIC)}/{name}"]
+        return [
+            "curl",
+            "-q",
+            "-sS",
+            "--fail",
+            "--noproxy",
+            "*",
+            "--ssl-reqd",
+            "--cacert",
+            self.cluster.ca,
+            "--user",
+            ":".join(self.login),
+            *options,
+            *more,
+            f"{home.format(PUBLIC)}/{name}",
+        ]
 
     def curl(self, way, name, *more):
         return self.partners[0].run(*self.curl_words(way, name, *more)).stdout
@@ -87,8 +111,11 @@ class Site:
 
     def uploaders(self, name):
         """The client's address for each complete upload of a file."""
-        return [record["address"].rpartition(":")[0] for record in self.cluster.audit("--kind", "upload")
-                if record["path"].endswith(f"/{name}")]
+        return [
+            record["address"].rpartition(":")[0]
+            for record in self.cluster.audit("--kind", "upload")
+            if record["path"].endswith(f"/{name}")
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -121,9 +148,15 @@ def test_simultaneous_sessions_each_get_their_own_files(site):
         for size in range(0, 250_000, 10_000):
             site.file(f"{source.name}/{size}", size)
         copy = source.with_suffix(".back")
-        site.partners[number % 2].run("lftp", "--norc", "-c", (
-            f"set ssl:ca-file {site.cluster.ca}; set ftp:ssl-force yes; set net:max-retries 1; set cmd:fail-exit yes; "
-            f"open -u {','.join(site.login)} {PUBLIC}; mirror -R {source} {source.name}; mirror {source.name} {copy}"))
+        site.partners[number % 2].run(
+            "lftp",
+            "--norc",
+            "-c",
+            (
+                f"set ssl:ca-file {site.cluster.ca}; set ftp:ssl-force yes; set net:max-retries 1; set cmd:fail-exit yes; "
+                f"open -u {','.join(site.login)} {PUBLIC}; mirror -R {source} {source.name}; mirror {source.name} {copy}"
+            ),
+        )
         return contents(copy) == contents(source)
 
     with ThreadPoolExecutor(20) as threads:
@@ -131,8 +164,11 @@ def test_simultaneous_sessions_each_get_their_own_files(site):
 
 
 def test_doctor_accepts_the_settings_of_the_manual(site):
-    lines = [line for line in site.cluster.run("doctor", check=False).stdout.decode().splitlines()
-             if "gateway" in line or "passive" in line]
+    lines = [
+        line
+        for line in site.cluster.run("doctor", check=False).stdout.decode().splitlines()
+        if "gateway" in line or "passive" in line
+    ]
     assert any("dmz1 forwards to dmz2" in line for line in lines)
     assert [line for line in lines if not line.startswith("ok")] == []
 
@@ -156,8 +192,10 @@ def test_cut_uploads_are_resumed_through_the_other_gateway(site, failure):
         if number == 2:
             site.curl("epsv", "", "--head")  # takes a turn on the control port only
         clients[f"{failure}{number}"] = site.begin_upload(f"{failure}{number}", file)
-    fail, repair = {"killed": (partial(kill, lost.process), lost.start),
-                    "unplugged": [partial(site.network.plug, lost.host, is_in) for is_in in (False, True)]}[failure]
+    fail, repair = {
+        "killed": (partial(kill, lost.process), lost.start),
+        "unplugged": [partial(site.network.plug, lost.host, is_in) for is_in in (False, True)],
+    }[failure]
     fail()
     try:
         cut = [name for name, client in clients.items() if client.wait(240) != 0]
@@ -173,5 +211,7 @@ def test_cut_uploads_are_resumed_through_the_other_gateway(site, failure):
         repair()
         site.wait_for_pool()
     before = lost.host.sent_bytes
-    wait_for("a download through the repaired gateway",
-             lambda: site.curl("epsv", cut[0]) and lost.host.sent_bytes - before > file.stat().st_size)
+    wait_for(
+        "a download through the repaired gateway",
+        lambda: site.curl("epsv", cut[0]) and lost.host.sent_bytes - before > file.stat().st_size,
+    )

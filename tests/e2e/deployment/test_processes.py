@@ -1,5 +1,4 @@
-"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files, locks.
-"""
+"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files, locks."""
 
 from __future__ import annotations
 
@@ -28,6 +27,7 @@ Dev = Callable[[int], Cluster]
 def dev(tmp_path: Path) -> Iterator[Dev]:
     """Starts a cluster of so many nodes as users do: nothing in it is forked from the tests."""
     with ExitStack() as started:
+
         def start(nodes: int) -> Cluster:
             cluster = Cluster(tmp_path / "c", nodes)
             started.callback(cluster.destroy)
@@ -263,6 +263,8 @@ def test_cli_errors_are_one_line_with_the_right_exit_code(lone: Cluster, tmp_pat
         return forked.run(["status"], env={**plain, "RAFTMFT_ADMIN": admin, **env}, timeout=60)
 
     assert (done := status()).returncode == 1, done.stderr
-    done = wait_for("a cluster that is not degraded", lambda: (
-        told := status(RAFTMFT_ADMIN_TOKEN_FILE=cluster.about["admin_token_file"])).returncode != 3 and told)
+    done = wait_for(
+        "a cluster that is not degraded",
+        lambda: (told := status(RAFTMFT_ADMIN_TOKEN_FILE=cluster.about["admin_token_file"])).returncode != 3 and told,
+    )
     assert done.returncode == 0, done.stderr

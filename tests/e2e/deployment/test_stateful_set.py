@@ -38,9 +38,18 @@ def pods(shared_pods):
 
 
 def sftp(pods, ordinal, batch):
-    pods.inside(ordinal, "sftp", "-b-", "-F/dev/null", "-P2222", f"-i{pods.folder}/key",
-                f"-oUserKnownHostsFile={pods.folder}/known", "-oStrictHostKeyChecking=accept-new", "ann@127.0.0.1",
-                input=f"lcd {pods.folder}\n{batch}\n".encode())
+    pods.inside(
+        ordinal,
+        "sftp",
+        "-b-",
+        "-F/dev/null",
+        "-P2222",
+        f"-i{pods.folder}/key",
+        f"-oUserKnownHostsFile={pods.folder}/known",
+        "-oStrictHostKeyChecking=accept-new",
+        "ann@127.0.0.1",
+        input=f"lcd {pods.folder}\n{batch}\n".encode(),
+    )
 
 
 def put(pods, ordinal, name, size=300_000):
@@ -57,9 +66,16 @@ def is_whole(pods, ordinal, name):
 def hook(pods, ordinal, replicas):
     """Starts the hook, with an API server that wants this many pods."""
     account = pods[ordinal].data_dir.parent
-    with stateful_set_api(account, Wanted(replicas)) as variables, forked.popen(
+    with (
+        stateful_set_api(account, Wanted(replicas)) as variables,
+        forked.popen(
             [*forked.RAFTMFT, "pre-stop", f"--data-dir={pods[ordinal].data_dir}", f"--account={account}"],
-            env=os.environ | variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+            env=os.environ | variables,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process,
+    ):
         try:
             yield process
         finally:
@@ -81,8 +97,11 @@ def test_a_cluster_of_pods_has_the_defaults_of_a_new_cluster(pods):
 def test_members_keep_serving_without_udp_and_status_suspects_a_firewall(pods):
     def doctor():
         done = pods.hosts.run("doctor", "-ojson", f"--data-dir={pods[0].data_dir}")
-        return {one["check"]: one["advice"] for one in json.loads(done.stdout)["findings"]
-                if one["verdict"] == "problem" and one["check"] != "disk sync"}
+        return {
+            one["check"]: one["advice"]
+            for one in json.loads(done.stdout)["findings"]
+            if one["verdict"] == "problem" and one["check"] != "disk sync"
+        }
 
     def told():
         status = json.loads(pods.hosts.run("status", "-ojson", f"--data-dir={pods[0].data_dir}").stdout)
@@ -92,8 +111,10 @@ def test_members_keep_serving_without_udp_and_status_suspects_a_firewall(pods):
     pods.inside(2, "ip", "rule", "add", "ipproto", "udp", "dport", "7400", "blackhole")
     try:
         wait_for("all to serve, and the reason", lambda: told() == ([True] * 3, 1))
-        wait_for("the doctor's word", lambda: {check: "TCP works" in advice for check, advice in doctor().items()}
-                 == {"UDP to files-2": True})
+        wait_for(
+            "the doctor's word",
+            lambda: {check: "TCP works" in advice for check, advice in doctor().items()} == {"UDP to files-2": True},
+        )
     finally:
         pods.inside(2, "ip", "rule", "del", "ipproto", "udp", "dport", "7400", "blackhole")
     wait_for("the reason to go", lambda: told() == ([True] * 3, 0))

@@ -22,8 +22,11 @@ from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.power import ForkedPoweredCluster, PoweredCluster, StallingDisk, why_not
 from tests.support.cluster.timeouts import STEADY_GOSSIP, STEADY_LEADER
 
-pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timed,
-              pytest.mark.timings(FAST_REPAIR, STEADY_LEADER, STEADY_GOSSIP)]
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.timed,
+    pytest.mark.timings(FAST_REPAIR, STEADY_LEADER, STEADY_GOSSIP),
+]
 SHORT_S, LONG_S, MOST_S = 2.5, 10.0, 5.0
 
 
@@ -57,8 +60,10 @@ def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: P
     with ThreadPoolExecutor(1) as beside, stall(cluster, leader).stalled():
         begun = time.monotonic()
         beside.submit(cluster.sftp, other, "mkdir during-another\n")  # a leader that writes nothing notices nothing
-        wait_for("another leader", lambda: any(
-            m["role"] == "leader" and m["name"] != leader for m in cluster.status(other)["members"]))
+        wait_for(
+            "another leader",
+            lambda: any(m["role"] == "leader" and m["name"] != leader for m in cluster.status(other)["members"]),
+        )
         tiers.assert_within(time.monotonic() - begun, LONG_S, "the move of leadership")
         add_user(cluster, "long", other)
     cluster.settle()
@@ -69,7 +74,8 @@ def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: P
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
-        cluster: ForkedPoweredCluster, tmp_path: Path, role: str) -> None:
+    cluster: ForkedPoweredCluster, tmp_path: Path, role: str
+) -> None:
     """They wait for MOST_S at most, beside what an upload takes on this machine anyway. One that was just sent on to
     the stalled node is told so in that time, and its next try is served.
     """
@@ -83,8 +89,9 @@ def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
 
     def upload(number: int) -> float:
         begun = time.monotonic()
-        done = cluster.sftp(others[number % 2], f"put {tmp_path / 'file'} {number}\nget {number} {tmp_path / 'got'}\n",
-                            check=False)
+        done = cluster.sftp(
+            others[number % 2], f"put {tmp_path / 'file'} {number}\nget {number} {tmp_path / 'got'}\n", check=False
+        )
         if done.returncode:
             failed.append((number, done.stderr))
         return time.monotonic() - begun
@@ -96,6 +103,7 @@ def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
             took_s.append(upload(100 + len(took_s)))
     print(f"usually {usual_s:.1f} s, with a stalled {role} {max(took_s):.1f} s", failed)
     assert len(failed) <= 1, "\n".join(
-        f"{name}: {line}" for name in cluster.names for line in cluster.log(name).splitlines()[-30:])
+        f"{name}: {line}" for name in cluster.names for line in cluster.log(name).splitlines()[-30:]
+    )
     tiers.assert_within(max(took_s), MOST_S + usual_s, "an upload during the stall")
     cluster.wait_ready()

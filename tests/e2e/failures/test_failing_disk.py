@@ -71,8 +71,9 @@ def test_unreadable_chunks_are_served_from_other_members_and_repaired(cluster: P
     cluster.kill(one)  # so that what is there is finished, and new content goes to other segments
     cluster.restart(one)
     cluster.settle()
-    finished = [name for name in segments(cluster, one).split() if (
-        cluster.folder / one / "chunks" / hint_name(name)).exists()]
+    finished = [
+        name for name in segments(cluster, one).split() if (cluster.folder / one / "chunks" / hint_name(name)).exists()
+    ]
     assert finished
     (cluster.folder / f"{one}.unreadable").write_text("\n".join(finished))
     check(cluster, two, tmp_path, files)
@@ -86,7 +87,8 @@ def test_unreadable_chunks_are_served_from_other_members_and_repaired(cluster: P
 
 @pytest.mark.parametrize("whose", ["copies", "uploads", pytest.param("node", marks=pytest.mark.soak)])
 def test_a_failed_sync_stops_the_node_and_the_others_keep_serving(
-        cluster: PoweredCluster, tmp_path: Path, whose: str) -> None:
+    cluster: PoweredCluster, tmp_path: Path, whose: str
+) -> None:
     one, two, three = cluster.names
     files = put(cluster, three, tmp_path, "a", "b") | put(cluster, one, tmp_path, "e", "f")
     (tmp_path / "small").write_bytes(b"small")
@@ -94,8 +96,13 @@ def test_a_failed_sync_stops_the_node_and_the_others_keep_serving(
     cluster.settle()
     flag = cluster.folder / f"{three}.unsyncable"
     # A worker has segments for its own uploads and for other members' copies. The node stores small files.
-    flag.write_text("\n".join(name for name in segments(cluster, three).split() if whose == (
-        "node" if name.startswith("node") else "copies" if ".copies-" in name else "uploads")))
+    flag.write_text(
+        "\n".join(
+            name
+            for name in segments(cluster, three).split()
+            if whose == ("node" if name.startswith("node") else "copies" if ".copies-" in name else "uploads")
+        )
+    )
     content = os.urandom(1000 if whose == "node" else 1_300_000)
     (tmp_path / "new").write_bytes(content)
     done = cluster.sftp(three if whose == "uploads" else one, f"put {tmp_path / 'new'} new\n", check=False)

@@ -131,7 +131,8 @@ def state_of(cluster: PoweredCluster, name: str, asked: str) -> str:
 
 
 def test_a_member_recovers_after_another_program_fills_its_disk(
-        cluster: PoweredCluster, uploads: list[Uploads], tmp_path: Path) -> None:
+    cluster: PoweredCluster, uploads: list[Uploads], tmp_path: Path
+) -> None:
     one, two, three = cluster.names
     disk = disk_of(cluster, three)
     wait_for_uploads(uploads, 2)
@@ -182,16 +183,22 @@ def test_clients_fill_all_disks_and_free_space_again(cluster: PoweredCluster, tm
     assert len(files) * FILE_MIB >= DISK_MIB / 2, "the disks were put to use"
     assert "Failure" in refused, "as OpenSSH's server tells of a full disk"
     wait_for("the reason in a log", lambda: any("No space left" in cluster.log(name) for name in cluster.names))
-    wait_for("a full disk to be told", lambda: (document := cluster.status(two))["verdict"] == "degraded"
-             and any("disk full" in reason for reason in document["reasons"]))
+    wait_for(
+        "a full disk to be told",
+        lambda: (
+            (document := cluster.status(two))["verdict"] == "degraded"
+            and any("disk full" in reason for reason in document["reasons"])
+        ),
+    )
     for name in (one, two, three):  # names can be made, and files read and removed
         cluster.sftp(name, f"mkdir by-{name}\nget f1 {tmp_path / 'got'}\n")
         assert sha256((tmp_path / "got").read_bytes()).hexdigest() == files["f1"]
     gone = [name for number, name in enumerate(files) if number % 2]
     cluster.sftp(one, "".join(f"rm {name}\n" for name in gone))
     began = time.monotonic()
-    wait_for("room", lambda: all(
-        m["disk"] == "fine" for asked in (one, two) for m in cluster.status(asked)["members"]), 300)
+    wait_for(
+        "room", lambda: all(m["disk"] == "fine" for asked in (one, two) for m in cluster.status(asked)["members"]), 300
+    )
     tiers.assert_within(time.monotonic() - began, 150, "free space after files were removed")
     cluster.settle(copies=False)
     cluster.sftp(two, f"put {tmp_path / 'new'} again\n")
@@ -222,7 +229,8 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredC
 
 @pytest.mark.timings(FAST_SWEEP)
 def test_files_can_be_deleted_after_audit_records_and_other_programs_fill_the_disks(
-        cluster: PoweredCluster, tmp_path: Path) -> None:
+    cluster: PoweredCluster, tmp_path: Path
+) -> None:
     one, two, _ = cluster.names
     disks = [disk_of(cluster, name) for name in cluster.names]
     floor = free_and_floor(disks[0].folder)[1]
@@ -253,8 +261,10 @@ def test_files_can_be_deleted_after_audit_records_and_other_programs_fill_the_di
     cluster.run("config", "set", "audit.keep_records", "32")
     cluster.sftp(one, "get small /dev/null\n" * 100)
     wait_for("packs in the reserve", lambda: unpacked() < 64)
-    wait_for("short WALs", lambda: leave(6) and all(
-        (disk.folder / "state/state.db-wal").stat().st_size < 65536 for disk in disks))
+    wait_for(
+        "short WALs",
+        lambda: leave(6) and all((disk.folder / "state/state.db-wal").stat().st_size < 65536 for disk in disks),
+    )
     records = cluster.audit()
 
     cluster.kill(*cluster.names)

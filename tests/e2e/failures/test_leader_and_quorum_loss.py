@@ -58,9 +58,13 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
         cluster.kill(leader)
         killed = time.monotonic()
         counts = {uploader: len(uploader.acknowledged) for uploader in uploaders}
-        wait_for("an end or progress", lambda: all(
-            not u.is_alive() or (len(u.acknowledged) > counts[u] + 2 and u.times[-1] > killed + 0.2)
-            for u in uploaders))
+        wait_for(
+            "an end or progress",
+            lambda: all(
+                not u.is_alive() or (len(u.acknowledged) > counts[u] + 2 and u.times[-1] > killed + 0.2)
+                for u in uploaders
+            ),
+        )
         assert all(uploader.is_alive() for uploader in uploaders), "sessions on the survivors go on"
     gap_s = max(later - earlier for uploader in uploaders for earlier, later in pairwise(uploader.times))
     tiers.assert_within(gap_s, 3.0, "the longest wait of a write")
@@ -75,8 +79,12 @@ def test_writes_and_new_connections_are_refused_without_a_quorum(cluster: Cluste
     left, *gone = cluster.names
     cluster.sftp(left, f"put {source} before\n")
     pids = [cluster.pid(name) for name in gone]
-    client = subprocess.Popen([word for word in cluster.sftp_command(left) if word != "-q"], stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    client = subprocess.Popen(
+        [word for word in cluster.sftp_command(left) if word != "-q"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     assert client.stdin and client.stdout and client.stderr
     try:
         client.stdin.write(b"pwd\n")
@@ -173,8 +181,9 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
 
 
 @contextmanager
-def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
-                mb_per_s: int) -> Iterator[subprocess.Popen[bytes]]:
+def slow_upload(
+    cluster: Cluster, name: str, source: Path, target: str, mb_per_s: int
+) -> Iterator[subprocess.Popen[bytes]]:
     """An upload through this node at about this rate. It is in progress, and has a durable prefix."""
     client = subprocess.Popen(
         cluster.sftp_command(name, "-l", str(8000 * mb_per_s)),
@@ -257,7 +266,7 @@ def test_copies_found_damaged_at_startup_are_fetched_again(cluster: Cluster, tmp
     cluster.kill(hurt)
     damaged = 0
     for segment in chunks.glob("*.seg"):
-        at = segment.read_bytes().find(content[1 << 20:(1 << 20) + 100])
+        at = segment.read_bytes().find(content[1 << 20 : (1 << 20) + 100])
         if at >= 0:
             segment.with_suffix(".hint").unlink(missing_ok=True)  # as a killed writer leaves it
             damaged += 1
@@ -269,9 +278,9 @@ def test_copies_found_damaged_at_startup_are_fetched_again(cluster: Cluster, tmp
     cluster.wait_ready(hurt)
     assert "damaged from" in log.read_text()
     found = SegmentReader(chunks)
-    lost = blake3(content[1 << 20:2 << 20]).digest()
+    lost = blake3(content[1 << 20 : 2 << 20]).digest()
     pid = cluster.pid(hurt)
     os.kill(pid, signal.SIGTERM)
     wait_for("a clean stop", lambda: not process_is_alive(pid))
     place = ChunkIndex(chunks).get(lost)
-    assert place is not None and found.read(place, lost) == content[1 << 20:2 << 20]
+    assert place is not None and found.read(place, lost) == content[1 << 20 : 2 << 20]

@@ -31,6 +31,7 @@ Begin = Callable[[str], Rounds]
 def begin(clusters: Clusters, tmp_path: Path) -> Iterator[Begin]:
     """Starts a cluster whose processes run the given Python first."""
     with ExitStack() as made:
+
         def start(bent: str) -> Rounds:
             cluster = made.enter_context(closing(ForkedPoweredCluster(clusters(start=False), bent)))
             return Rounds(cluster.start(), tmp_path)
@@ -73,7 +74,8 @@ def take(self, take=CountFile.take):
     taken = take(self)
     return taken._replace(unreferenced=taken.unreferenced + taken.referenced, referenced=[])
 CountFile.take = take
-"""}
+""",
+}
 
 
 @pytest.mark.soak
@@ -83,8 +85,14 @@ def test_a_node_that_counts_references_wrongly_is_caught(begin: Begin, mutant: s
     assert any(rounds.run(seed, while_space_is_reclaimed).lost for seed in range(5))
 
 
-@pytest.mark.parametrize("part", ["/raft/journal", pytest.param("/chunks/", marks=pytest.mark.soak),
-                                  pytest.param("/raft/checkpoint", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "part",
+    [
+        "/raft/journal",
+        pytest.param("/chunks/", marks=pytest.mark.soak),
+        pytest.param("/raft/checkpoint", marks=pytest.mark.soak),
+    ],
+)
 def test_a_node_that_forgets_to_sync_one_kind_of_file_is_caught(begin: Begin, part: str) -> None:
     rounds = begin(forgetting(part) + (SMALL_SNAPSHOTS if "checkpoint" in part else ""))
     for _ in range(5):  # what was written a moment ago may have reached the disk by itself

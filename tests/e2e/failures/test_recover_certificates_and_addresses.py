@@ -12,8 +12,10 @@ CONTENT = b"kept through it all" * 100_000
 def address(host: Host, at: str) -> None:
     """Has a host's settings say another address."""
     file = host.data_dir / "raftmft.toml"
-    changed = [f'{line.split("=")[0]}= "{at}"' if line.startswith(("advertise ", "listen ")) else line
-               for line in file.read_text().splitlines()]
+    changed = [
+        f'{line.split("=")[0]}= "{at}"' if line.startswith(("advertise ", "listen ")) else line
+        for line in file.read_text().splitlines()
+    ]
     file.write_text("\n".join(changed) + "\n")
 
 
@@ -55,8 +57,7 @@ def test_a_cluster_is_recovered_after_all_hosts_change_their_addresses(hosts: Ho
     for host in every:
         hosts.end(host)
     come_back(hosts, b, a, c)
-    assert {m["name"]: m["host"] for m in hosts.members(c)} == {
-        "a": "127.0.0.2", "b": "127.0.0.3", "c": "127.0.0.4"}
+    assert {m["name"]: m["host"] for m in hosts.members(c)} == {"a": "127.0.0.2", "b": "127.0.0.3", "c": "127.0.0.4"}
     hosts.end(b)
     add_user(hosts, a, "bob")
     hosts.settle(a, c)

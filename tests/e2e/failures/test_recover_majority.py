@@ -19,7 +19,8 @@ def test_one_survivor_continues_and_no_former_member_is_trusted(hosts: Hosts) ->
     a, b, c = three(hosts)
     put_everywhere(hosts, a, "kept", b"x" * 3_000_000)
     assert "is in use by a running node" in refused(
-        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files"))
+        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files")
+    )
     hosts.end(a)
     line = refused(hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files"))
     assert "other members answer" in line and "b at 127.0.0.1:" in line, line
@@ -30,12 +31,14 @@ def test_one_survivor_continues_and_no_former_member_is_trusted(hosts: Hosts) ->
     assert sorted(about["given_up"]) == ["b", "c"]
     assert not about["recovered"] and about["last_index"] >= about["commit_index"] > 0 and about["files"] == 1
     assert "nothing was changed" in refused(
-        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "other"))
+        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "other")
+    )
     refused(hosts.run("recover", "--data-dir", str(a.data_dir)), 2)
     done = recover(hosts, a)
     assert done["cluster_id"] != about["cluster_id"] and done["last_index"] == about["last_index"]
     assert "nothing to recover" in refused(
-        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files"))
+        hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files")
+    )
     hosts.start(a)
     hosts.wait_ready(a)
     assert names(hosts, a) == ["a"]
@@ -61,11 +64,13 @@ def test_one_survivor_continues_and_no_former_member_is_trusted(hosts: Hosts) ->
     token = hosts.token(b)
     seed = json.loads((a.data_dir / "seed.json").read_text())
     assert seed["cluster_id"] == done["cluster_id"]
-    assert "different cluster" in refused(hosts.run(*hosts.join_words("d", token, "--name", "d"),
-                                                    f"127.0.0.1:{port(a)}"))
+    assert "different cluster" in refused(
+        hosts.run(*hosts.join_words("d", token, "--name", "d"), f"127.0.0.1:{port(a)}")
+    )
 
 
 def port(host: Host) -> int:
-    line = next(line for line in (host.data_dir / "raftmft.toml").read_text().splitlines()
-                if line.startswith("peer_port"))
+    line = next(
+        line for line in (host.data_dir / "raftmft.toml").read_text().splitlines() if line.startswith("peer_port")
+    )
     return int(line.split("=")[1])

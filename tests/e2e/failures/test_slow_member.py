@@ -16,12 +16,19 @@ pytestmark = [pytest.mark.usefixtures("faulty_hosts"), pytest.mark.timings(FAST_
 
 
 def health(cluster: Cluster, at: str, name: str) -> str:
-    return next((f"{member['health']}: {member['health_reason']}" for member in cluster.status(at).get("members", ())
-                 if member["name"] == name), "")
+    return next(
+        (
+            f"{member['health']}: {member['health_reason']}"
+            for member in cluster.status(at).get("members", ())
+            if member["name"] == name
+        ),
+        "",
+    )
 
 
 def test_an_idle_leader_with_a_slow_disk_hands_over_relays_its_clients_and_recovers(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     slow = cluster.leader()
     other = next(name for name in cluster.names if name != slow)
     (tmp_path / "file").write_bytes(os.urandom(2_500_000))
@@ -40,13 +47,18 @@ def test_an_idle_leader_with_a_slow_disk_hands_over_relays_its_clients_and_recov
 
 @pytest.mark.parametrize(("directory", "disk"), [("raft", "log"), ("chunks", "content")])
 def test_a_session_on_a_member_with_a_hung_disk_stops_counting_toward_a_limit(
-        cluster: Cluster, directory: str, disk: str) -> None:
+    cluster: Cluster, directory: str, disk: str
+) -> None:
     leader = cluster.leader()
     hung = next(name for name in cluster.names if name != leader)
     cluster.run("user", "add", "single", "--key", cluster.about["users"][0]["key"] + ".pub", "--max-sessions", "1")
     faults = HostFaults(cluster.folder / hung)
-    with subprocess.Popen(cluster.sftp_command(hung, user="single"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                          stderr=subprocess.DEVNULL):
+    with subprocess.Popen(
+        cluster.sftp_command(hung, user="single"),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ):
         wait_for("the session", lambda: b"single" in cluster.run("sessions", "list").stdout)
         faults.hang_syncs(directory)
         try:

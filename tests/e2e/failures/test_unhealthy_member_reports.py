@@ -63,8 +63,9 @@ def test_a_hung_disk_is_reported_everywhere_and_does_not_keep_space_in_use(clust
 def test_the_slow_disk_drill_moves_the_leadership(cluster: Cluster, tmp_path: Path) -> None:
     cluster.unpin()
     leader = cluster.leader()
-    done = cluster.run("drill", "slow-disk", "--max-gap=30", "--rate=1", f"--report-dir={tmp_path}", "-ojson",
-                       check=False)
+    done = cluster.run(
+        "drill", "slow-disk", "--max-gap=30", "--rate=1", f"--report-dir={tmp_path}", "-ojson", check=False
+    )
     assert done.returncode == 0, (done.stdout, done.stderr)
     (drill,) = json.loads(done.stdout)["drills"]
     assert any(event["what"].startswith(f"{leader} is reported as") for event in drill["events"])

@@ -26,10 +26,18 @@ from tests.support.cluster.upgrades import needs_release, old  # noqa: F401
 DAY_S = 86_400
 DAYS_TO_1970 = -int(time.time() // DAY_S)
 
-pytestmark = [pytest.mark.usefixtures("faulty_hosts"), pytest.mark.timings({
-    "node.members.renewal.LOOK_EVERY_S": 0.5, "node.members.renewal.RETRY_S": 0.5,
-    "node.members.rollover.LOOK_EVERY_S": 1.0, "node.api.tls.LOOK_EVERY_S": 0.5,
-    "node.runtime.clock_watch.LOOK_EVERY_S": 1.0})]
+pytestmark = [
+    pytest.mark.usefixtures("faulty_hosts"),
+    pytest.mark.timings(
+        {
+            "node.members.renewal.LOOK_EVERY_S": 0.5,
+            "node.members.renewal.RETRY_S": 0.5,
+            "node.members.rollover.LOOK_EVERY_S": 1.0,
+            "node.api.tls.LOOK_EVERY_S": 0.5,
+            "node.runtime.clock_watch.LOOK_EVERY_S": 1.0,
+        }
+    ),
+]
 
 
 def shift(cluster: Cluster, days: int) -> None:
@@ -41,15 +49,19 @@ def wait_renewed(days: int, *data_dirs: Path) -> None:
     """Waits until each member has a certificate that was issued this many days from now."""
     end_s = time.time() + (days + NODE_DAYS) * DAY_S
     files = [DataDir(data_dir).certificates.certificate for data_dir in data_dirs]
-    wait_for(f"certificates of day {days}",
-             lambda: all(abs(expires_at(file.read_bytes()).timestamp() - end_s) < DAY_S for file in files))
+    wait_for(
+        f"certificates of day {days}",
+        lambda: all(abs(expires_at(file.read_bytes()).timestamp() - end_s) < DAY_S for file in files),
+    )
 
 
 def assert_serves(cluster: Cluster, days: int, *names: str) -> None:
     def is_finished() -> bool:
         """Retiring a certificate reopens the links."""
-        listed, authority = (cluster.run(*words, "-o", "json", check=False, node=names[0]).stdout
-                             for words in (("cert", "list"), ("ca", "status")))
+        listed, authority = (
+            cluster.run(*words, "-o", "json", check=False, node=names[0]).stdout
+            for words in (("cert", "list"), ("ca", "status"))
+        )
         return listed.count(b'"listed"') == len(names) and authority.count(b'"used_by_members": true') == 1
 
     wait_renewed(days, *(cluster.folder / name for name in names))
@@ -59,8 +71,11 @@ def assert_serves(cluster: Cluster, days: int, *names: str) -> None:
     cluster.sftp(names[-1], f"get day{days} {cluster.folder}/copy")
 
 
-@pytest.mark.parametrize("days", [70, DAYS_TO_1970, pytest.param(7300, marks=pytest.mark.soak)],
-                         ids=["70 days ahead", "1970", "20 years ahead"])
+@pytest.mark.parametrize(
+    "days",
+    [70, DAYS_TO_1970, pytest.param(7300, marks=pytest.mark.soak)],
+    ids=["70 days ahead", "1970", "20 years ahead"],
+)
 def test_running_nodes_follow_wrong_clocks_and_their_correction(cluster: Cluster, days: int) -> None:
     for offset in (days, 0):
         shift(cluster, offset)
@@ -107,8 +122,10 @@ def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_cl
     def is_https_trusted() -> bool:
         context = ssl.create_default_context(cadata=output("https", "ca"))
         try:
-            with (socket.create_connection(("127.0.0.1", settings.https_port)) as plain,
-                  context.wrap_socket(plain, server_hostname="127.0.0.1")):
+            with (
+                socket.create_connection(("127.0.0.1", settings.https_port)) as plain,
+                context.wrap_socket(plain, server_hostname="127.0.0.1"),
+            ):
                 return True
         except OSError:
             return False
@@ -126,9 +143,21 @@ def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_cl
     settings, token = load(a.data_dir), hosts.folder / "admin.token"
     token.touch(0o600)
     token.write_text(output("admin-token", "create", "ops", "--role", "viewer"))
-    wait_for("the admin port", lambda: not hosts.run(
-        "cert", "list", "--admin", f"https://127.0.0.1:{settings.admin_port}", "--admin-token-file", str(token),
-        "--admin-ca", str(DataDir(a.data_dir).certificates.authority)).returncode)
+    wait_for(
+        "the admin port",
+        lambda: (
+            not hosts.run(
+                "cert",
+                "list",
+                "--admin",
+                f"https://127.0.0.1:{settings.admin_port}",
+                "--admin-token-file",
+                str(token),
+                "--admin-ca",
+                str(DataDir(a.data_dir).certificates.authority),
+            ).returncode
+        ),
+    )
     wait_for("the HTTPS port", is_https_trusted)
     wait_for("the end of any rotation", lambda: not hosts.json(a, "ca", "status")["awaited_members"])
     hosts.start(b := hosts.join("b", hosts.token(a)))

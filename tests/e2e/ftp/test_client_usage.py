@@ -38,8 +38,11 @@ def answer(cluster: Cluster, *words: str) -> Any:
 
 
 def add_user(cluster: Cluster, name: str, *, needs_certificate: bool = True) -> None:
-    Client(cluster.node("n1")["data_dir"], None).call("POST", "/api/v1/users", {
-        "name": name, "password": PASSWORD, "protocols": "ftps", "ftp_certificate_required": needs_certificate})
+    Client(cluster.node("n1")["data_dir"], None).call(
+        "POST",
+        "/api/v1/users",
+        {"name": name, "password": PASSWORD, "protocols": "ftps", "ftp_certificate_required": needs_certificate},
+    )
 
 
 def reply(cluster: Cluster, user: str, certificate: Certificate, password: str = PASSWORD) -> str:
@@ -106,8 +109,13 @@ def test_an_unusable_certificate_is_reported_when_it_is_added(one: Cluster) -> N
     assert b"lacks the clientAuth usage" in one.run("ftp", "client-ca", "add", "-", input=own.chain).stderr
     add_user(one, "pinned")
     assert b"lacks the clientAuth" in one.run("user", "set", "pinned", "--ftp-certificates", own.chain.decode()).stderr
-    for given, cause in ((own.with_key, b"private key"), (ISSUER.chain, b"not that of a CA"), (b"", b"PEM"),
-                         (Certificate("old", days=(-2, -1)).chain, b"expired"), (own.id[:-3].encode(), b"whole id")):
+    for given, cause in (
+        (own.with_key, b"private key"),
+        (ISSUER.chain, b"not that of a CA"),
+        (b"", b"PEM"),
+        (Certificate("old", days=(-2, -1)).chain, b"expired"),
+        (own.id[:-3].encode(), b"whole id"),
+    ):
         done = one.run("ftp", "client-cert", "accept", "demo", "-", input=given, check=False)
         assert done.returncode and cause in done.stderr
 
@@ -142,6 +150,8 @@ def test_transfers_work_through_a_gateway_and_need_the_same_certificate(one: Clu
         client.login(*demo_login(one))
         client.prot_p()
         assert client.put("STOR own", b"a").startswith("226")
-        for client.context in (Certificate("demo", ISSUER).client_context(Path(one.ca).read_text()),
-                               ssl.create_default_context(cafile=one.ca)):
+        for client.context in (
+            Certificate("demo", ISSUER).client_context(Path(one.ca).read_text()),
+            ssl.create_default_context(cafile=one.ca),
+        ):
             assert client.put("STOR other", b"a").startswith("522")

@@ -24,7 +24,8 @@ from tests.support.rules.icap_scanner import Scanner
 
 pytestmark = [
     pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}),
-    pytest.mark.skipif(not all(map(shutil.which, ("curl", "lftp", "rclone"))), reason="needs curl, lftp and rclone")]
+    pytest.mark.skipif(not all(map(shutil.which, ("curl", "lftp", "rclone"))), reason="needs curl, lftp and rclone"),
+]
 BIG = os.urandom(2_500_000)
 TREE = {"big": BIG, "empty": b"", "sub/größe 1.csv": b"a,b\r\n1,2\n", "sub/.hidden": b"\0"}
 
@@ -33,8 +34,12 @@ TREE = {"big": BIG, "empty": b"", "sub/größe 1.csv": b"a,b\r\n1,2\n", "sub/.hi
 def cluster(module_clusters):
     """`demo` has a drop box with a move rule, a small folder, and one from which a rule deletes what is downloaded."""
     cluster = module_clusters(3)
-    for folder, rights, *options in (("box", "drop-box"), ("work", "all"), ("small", "all", "--quota", "1MiB"),
-                                     ("out", "all")):
+    for folder, rights, *options in (
+        ("box", "drop-box"),
+        ("work", "all"),
+        ("small", "all", "--quota", "1MiB"),
+        ("out", "all"),
+    ):
         cluster.run("folder", "add", folder, *options)
         cluster.run("folder", "grant", folder, "--user", "demo", "--rights", rights)
     cluster.run("rule", "add", "take", "--on", "upload", "--folder", "box", "--do", "move to=/:work/")
@@ -61,8 +66,11 @@ def tree(tmp_path):
 
 
 def files_in(folder):
-    return {str(path.relative_to(folder)): (path.read_bytes(), path.stat().st_mtime)
-            for path in folder.rglob("*") if path.is_file()}
+    return {
+        str(path.relative_to(folder)): (path.read_bytes(), path.stat().st_mtime)
+        for path in folder.rglob("*")
+        if path.is_file()
+    }
 
 
 def failures(cluster):
@@ -118,9 +126,17 @@ def test_a_rule_deletes_only_what_the_client_has_received(cluster, ftp, tmp_path
         ftp.put(f"STOR out/{name}", BIG[:50_000])
     with ftp.transfercmd("RETR out/unread") as data:
         assert data.recv(1) and ftp.reply().startswith("226")
-    wait_for("the end", lambda: [("/out/unread", "connection lost")] == [
-        (record["path"], record["outcome"]) for record in cluster.audit("--kind", "read_end")
-        if record["path"].startswith("/out/")])
+    wait_for(
+        "the end",
+        lambda: (
+            [("/out/unread", "connection lost")]
+            == [
+                (record["path"], record["outcome"])
+                for record in cluster.audit("--kind", "read_end")
+                if record["path"].startswith("/out/")
+            ]
+        ),
+    )
     curl(cluster, "n1", "/out/curl")
     lftp(cluster, "n3", tmp_path, "get out/lftp")
     rclone(cluster, "n1", "cat", ":ftp:out/rclone")
@@ -135,8 +151,17 @@ def test_refusals_name_their_cause_and_are_audited(cluster, ftp):
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             cluster.run("config", "set", "rules.allowed_hosts", where)
-            cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--do",
-                        f"icap url=icap://{where}/scan timeout=5m")
+            cluster.run(
+                "rule",
+                "add",
+                "scan",
+                "--on",
+                "inspect",
+                "--names",
+                "*.doc",
+                "--do",
+                f"icap url=icap://{where}/scan timeout=5m",
+            )
             infected = ftp.put("STOR a.doc", b"a sneeze")
         finally:
             server.shutdown()
@@ -198,8 +223,13 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
         for name in names:
             entry, server = {"curl": ("n1", "n3"), "lftp": ("n3", "n1")}.get(name, ("n1", "n1"))
             relay(cluster, entry, server)
-            sender = stack.enter_context(subprocess.Popen(curl_command(cluster, entry, f"/{name}", "-T", "-"),
-                                                          stdin=subprocess.PIPE, stderr=subprocess.DEVNULL))
+            sender = stack.enter_context(
+                subprocess.Popen(
+                    curl_command(cluster, entry, f"/{name}", "-T", "-"),
+                    stdin=subprocess.PIPE,
+                    stderr=subprocess.DEVNULL,
+                )
+            )
             stack.callback(sender.kill)
             sender.stdin.write(BIG[:1_500_000])
             sender.stdin.flush()

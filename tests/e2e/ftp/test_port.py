@@ -64,8 +64,9 @@ def connect(cluster: Cluster, source: str = "127.0.0.1", certificate: trustme.Le
     return client
 
 
-def reply_to_login(cluster: Cluster, user: str, password: str = PASSWORD, *, is_tls: bool = True,
-                   **options: Any) -> str:
+def reply_to_login(
+    cluster: Cluster, user: str, password: str = PASSWORD, *, is_tls: bool = True, **options: Any
+) -> str:
     with closing(connect(cluster, **options)) as client:
         try:
             return client.login(user, password, secure=is_tls)
@@ -78,8 +79,10 @@ def logins(cluster: Cluster, user: str) -> list[tuple[str, str]]:
 
 
 def refusals(cluster: Cluster, user: str) -> set[tuple[str, str]]:
-    return {(one["protocol"], one["outcome"].partition(",")[0])
-            for one in cluster.audit("--user", user, "--kind", "login_refused")}
+    return {
+        (one["protocol"], one["outcome"].partition(",")[0])
+        for one in cluster.audit("--user", user, "--kind", "login_refused")
+    }
 
 
 def test_a_login_needs_the_protocol_and_is_subject_to_the_users_limits(one: Cluster) -> None:
@@ -92,10 +95,16 @@ def test_a_login_needs_the_protocol_and_is_subject_to_the_users_limits(one: Clus
         client.login("ann", PASSWORD)
         assert reply_to_login(one, "ann", source="127.0.0.2").startswith("421 the user has its 1 sessions")
         assert [(row["protocol"], row["method"]) for row in api(one, "GET", "/sessions?user=ann")["sessions"]] == [
-            ("ftps", "password")]
+            ("ftps", "password")
+        ]
         assert metric(one, "n1", "ftp_sessions") >= 1
-    wait_for("the records", lambda: refusals(one, "ann") == {
-        ("ftps", why) for why in ("protocol not allowed", "network not allowed", "wrong password", "limit")})
+    wait_for(
+        "the records",
+        lambda: (
+            refusals(one, "ann")
+            == {("ftps", why) for why in ("protocol not allowed", "network not allowed", "wrong password", "limit")}
+        ),
+    )
 
 
 def test_a_second_factor_and_a_required_password_change_are_not_bypassed(one: Cluster) -> None:
@@ -119,13 +128,17 @@ def test_a_client_certificate_counts_only_for_its_user_and_never_replaces_the_pa
     add_user(one, "cat")
     one.run("user", "set", "cat", "--ftp-certificate-required")
     one.settle()
-    assert {reply_to_login(one, "cat"), reply_to_login(one, "cat", certificate=other),
-            reply_to_login(one, "cat", "wrong", certificate=own)} == {"530 Login incorrect."}
+    assert {
+        reply_to_login(one, "cat"),
+        reply_to_login(one, "cat", certificate=other),
+        reply_to_login(one, "cat", "wrong", certificate=own),
+    } == {"530 Login incorrect."}
     with pytest.raises((OSError, EOFError)):
         reply_to_login(one, "cat", certificate=trustme.CA().issue_cert("client.example", common_name="cat"))
     assert reply_to_login(one, "cat", certificate=own).startswith("230")
     assert logins(one, "cat") == [
-        ("ftps", f"password+certificate {fingerprints_of(own.cert_chain_pems[0].bytes().decode())}")]
+        ("ftps", f"password+certificate {fingerprints_of(own.cert_chain_pems[0].bytes().decode())}")
+    ]
 
     (one.folder / "export.yaml").write_bytes(one.run("export").stdout)
     one.run("ftp", "client-ca", "remove", listed["fingerprint"])
@@ -146,8 +159,11 @@ def test_a_rename_keeps_a_pinned_certificate_and_warns_of_one_that_is_matched_by
     assert b"needs the common name named2" in one.run("user", "rename", "named", "named2", "--yes").stderr
     one.settle()
     assert reply_to_login(one, "pinned2", certificate=pinned).startswith("230")
-    assert {reply_to_login(one, "pinned2"), reply_to_login(one, "named2"),
-            reply_to_login(one, "named2", certificate=named)} == {"530 Login incorrect."}
+    assert {
+        reply_to_login(one, "pinned2"),
+        reply_to_login(one, "named2"),
+        reply_to_login(one, "named2", certificate=named),
+    } == {"530 Login incorrect."}
     one.run("ftp", "client-ca", "remove", fingerprints_of(authority.cert_pem.bytes().decode()))
 
 
@@ -194,21 +210,43 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
     cluster, public, authority = clusters(3, start=False), own_address(9), trustme.CA()
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "admin.pem")
     for number in range(3):
-        add_settings(cluster, f"n{number + 1}", ftp_passive_ports=f"61{number}00-61{number}99",
-                     admin_certificate=str(tmp_path / "admin.pem"), https_certificate="site.pem")
+        add_settings(
+            cluster,
+            f"n{number + 1}",
+            ftp_passive_ports=f"61{number}00-61{number}99",
+            admin_certificate=str(tmp_path / "admin.pem"),
+            https_certificate="site.pem",
+        )
     cluster.start()
     api(cluster, "PUT", "/config/proxy.trusted", value=public)
     api(cluster, "PUT", "/config/ftp.public_address", value=f"{public}:2121")
-    wait_for("the certificates", lambda: all(public in api(cluster, "GET", "/ftp", name)["certificate"]["names"]
-                                             for name in cluster.names))
+    wait_for(
+        "the certificates",
+        lambda: all(public in api(cluster, "GET", "/ftp", name)["certificate"]["names"] for name in cluster.names),
+    )
     cluster.settle()
     assert api(cluster, "GET", "/users/demo/sheet")["ftps_addresses"] == [f"{public}:2121"]
     (tmp_path / "file").write_bytes(content := os.urandom(300_000))
 
     def curl(*words: str) -> bytes:
-        return subprocess.check_output([
-            "curl", "-q", "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", cluster.ca, "--interface", "127.0.0.8",
-            "--user", ":".join(demo_login(cluster)), *words, f"ftp://{public}:2121/file"])
+        return subprocess.check_output(
+            [
+                "curl",
+                "-q",
+                "-sS",
+                "--noproxy",
+                "*",
+                "--ssl-reqd",
+                "--cacert",
+                cluster.ca,
+                "--interface",
+                "127.0.0.8",
+                "--user",
+                ":".join(demo_login(cluster)),
+                *words,
+                f"ftp://{public}:2121/file",
+            ]
+        )
 
     relay(cluster, "n2", "n3")
     relay(cluster, "n3", "n2")
@@ -222,8 +260,9 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
 
         def download_twice() -> bool:
             """Returns whether that has now been done both in a relayed session and in another."""
-            with closing(ftplib.FTP_TLS(context=ssl.create_default_context(cafile=cluster.ca),
-                                        source_address=("127.0.0.8", 0))) as client:
+            with closing(
+                ftplib.FTP_TLS(context=ssl.create_default_context(cafile=cluster.ca), source_address=("127.0.0.8", 0))
+            ) as client:
                 client.connect(public, 2121)
                 client.login(*demo_login(cluster))
                 host, port = ftplib.parse227(client.sendcmd("PASV"))
@@ -236,7 +275,7 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
                     assert data.recv(1) and client.voidresp() and not outcomes()[known:]
                 assert wait_for("the cut download", lambda: outcomes()[known:]) == ["connection lost"]
                 client.retrbinary("RETR file", len)
-                assert wait_for("the whole download", lambda: outcomes()[known + 1:]) == ["ok"]
+                assert wait_for("the whole download", lambda: outcomes()[known + 1 :]) == ["ok"]
             tested.add(is_relayed)
             return len(tested) == 2
 
@@ -252,7 +291,8 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
         wait_for("a session on each node", all_have_served)
         findings = json.loads(cluster.run("doctor", "-o", "json", node="n2", check=False).stdout)["findings"]
         assert {(one["check"], one["verdict"]) for one in findings if one["check"].startswith("FTP")} == {
-            (f"FTP {check}", "ok") for check in ("ports", "passive ports", "passive address", "PROXY protocol")}
+            (f"FTP {check}", "ok") for check in ("ports", "passive ports", "passive address", "PROXY protocol")
+        }
         assert [one["verdict"] for one in findings if one["check"].startswith("TLS session reuse")] == ["ok"] * 3
 
     cluster.run("member", "drain", "n3")
@@ -264,7 +304,8 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
         for key, value in options.items():
             api(cluster, "PUT", f"/config/{key}", "n3", value=value)
         assert greeting("127.0.0.1", cluster.ftp_port("n3")).startswith(
-            b"421 Service not available: this node is draining")
+            b"421 Service not available: this node is draining"
+        )
     assert b"n3 refuses clients: this node is draining" in cluster.run("ftp", "show").stdout
 
     # A member with another certificate is not chosen, and a session continues while both of its nodes stop.

@@ -48,8 +48,19 @@ def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_
     assert second.delete(f"{KEYS}?fingerprint={fingerprint}").status_code == 204
 
     with Provider("127.0.0.2") as provider:
-        cluster.run("user", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--claim",
-                    "preferred_username", input=SECRET.encode())
+        cluster.run(
+            "user",
+            "oidc",
+            "set",
+            provider.url,
+            "--client-id",
+            CLIENT,
+            "--secret-file",
+            "-",
+            "--claim",
+            "preferred_username",
+            input=SECRET.encode(),
+        )
         provider.claims, begins = {"sub": "1", "preferred_username": user}, browser(cluster, "n1")
         way_back = provider.authorize(begins.post("/api/oidc").json()["url"]).removeprefix(begins.url)
         elsewhere = browser(cluster, "n3").get(way_back, allow_redirects=False)
@@ -92,5 +103,10 @@ def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_
     assert renewed.get("/api/me").status_code == 401
 
     records = cluster.audit("--user", user, "--kind", "admin", node="n2")
-    assert {"web sign-in by password", "web sign-in by oidc", f"user key add {user} {fingerprint}",
-            f"user set {user}: password", "web sign-out"} <= {record["target"] for record in records}
+    assert {
+        "web sign-in by password",
+        "web sign-in by oidc",
+        f"user key add {user} {fingerprint}",
+        f"user set {user}: password",
+        "web sign-out",
+    } <= {record["target"] for record in records}

@@ -57,8 +57,14 @@ def test_ordering_validation_and_failover_work_across_different_members(clusters
 
         ca.allow(cluster)
         for is_repeated in (False, True):
-            done = cluster.run(*ca.enable_words(NAME, f"www.{NAME}"), "--eab-kid", EAB_KID, "--eab-key-file", "-",
-                               input=EAB_KEY.encode())
+            done = cluster.run(
+                *ca.enable_words(NAME, f"www.{NAME}"),
+                "--eab-kid",
+                EAB_KID,
+                "--eab-key-file",
+                "-",
+                input=EAB_KEY.encode(),
+            )
             assert b"state: valid" in done.stdout and (b"the account is kept" in done.stderr) == is_repeated
         assert metric(cluster, "n2", "https_relayed_connections_total") > 0
         (first,) = {wait_for("the certificate", lambda name=name: serial(cluster, name, ca)) for name in cluster.names}
@@ -93,8 +99,10 @@ def test_ordering_validation_and_failover_work_across_different_members(clusters
         cluster.run(*ca.enable_words(NAME, f"*.{NAME}"), "--dns-program", allowed)
         wait_for("the repair", lambda: cluster.attention()[0] == [])
         cluster.run("https", "acme", "disable", "--yes")
-        wait_for("the cluster's certificate", lambda: json.loads(
-            cluster.run("https", "show", "-o", "json").stdout)["certificate"]["source"] == "cluster")
+        wait_for(
+            "the cluster's certificate",
+            lambda: json.loads(cluster.run("https", "show", "-o", "json").stdout)["certificate"]["source"] == "cluster",
+        )
 
 
 @pytest.mark.soak

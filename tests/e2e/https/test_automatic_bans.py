@@ -24,8 +24,10 @@ TUS = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-strea
 
 def get(url, ca, source, headers):
     """Returns the status and Retry-After of a request from the office, on a new connection."""
-    with (socket.create_connection((OFFICE, urlsplit(url).port), TIMEOUT_S, (source, 0)) as plain,
-          closing(http.client.HTTPConnection(OFFICE)) as connection):
+    with (
+        socket.create_connection((OFFICE, urlsplit(url).port), TIMEOUT_S, (source, 0)) as plain,
+        closing(http.client.HTTPConnection(OFFICE)) as connection,
+    ):
         if source == BALANCER:
             plain.sendall(f"PROXY TCP4 {OFFICE} {OFFICE} {plain.getsockname()[1]} 443\r\n".encode())
         connection.sock = ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname=OFFICE)
@@ -35,8 +37,12 @@ def get(url, ca, source, headers):
 
 
 def test_an_automatic_ban_blocks_only_passwords_until_a_manual_ban_overlaps(cluster):
-    for option in (("guess.always", "none"), ("guess.ban_after", "2"), ("https.trusted_proxies", REVERSE_PROXY),
-                   ("proxy.trusted", BALANCER)):
+    for option in (
+        ("guess.always", "none"),
+        ("guess.ban_after", "2"),
+        ("https.trusted_proxies", REVERSE_PROXY),
+        ("proxy.trusted", BALANCER),
+    ):
         cluster.run("config", "set", *option)
     relay(cluster, "n2", "n3")
     script, browser, visitor = Session(cluster), Session(cluster, auth=None), Session(cluster, auth=None)
@@ -47,21 +53,25 @@ def test_an_automatic_ban_blocks_only_passwords_until_a_manual_ban_overlaps(clus
     key = script.post("/api/api-keys", json={"name": "job"}).json()["key"]
     public, locked = create(script, "/a")[0], create(script, "/a", **LINK_PASSWORD)[0]
     assert visitor.post(f"{locked}/unlock", json=LINK_PASSWORD).ok
-    upload = browser.post("/uploads", data=b"1",
-                          headers=TUS | {"upload-length": "2", "upload-metadata": "path L2I="})
+    upload = browser.post("/uploads", data=b"1", headers=TUS | {"upload-length": "2", "upload-metadata": "path L2I="})
     assert upload.status_code == 201, upload.text
 
     with gateway(cluster) as dmz, ExitStack() as stack:
-        ftp_clients = [stack.enter_context(ftplib_client(*way))
-                       for way in ((cluster, "n1"), (cluster, "n2"), (dmz.front, "n1"))]
+        ftp_clients = [
+            stack.enter_context(ftplib_client(*way)) for way in ((cluster, "n1"), (cluster, "n2"), (dmz.front, "n1"))
+        ]
         assert script.get("/files/").ok
         wait_for("the ban", lambda: script.get("/files/", auth=("demo", secrets.token_hex())).status_code == 403)
         cluster.settle()
         stranger = Session(cluster, auth=None)
-        for refusal in (script.get("/files/"), script.get("/files/", auth=("demo", key[:-5] + "AAAAA")),
-                        browser.post("/api/sign-in", json=credentials), stranger.get(f"{locked}/info"),
-                        stranger.post(f"{locked}/unlock", json=LINK_PASSWORD),
-                        stranger.get(f"{locked}/files/", auth=("", LINK_PASSWORD["password"]))):
+        for refusal in (
+            script.get("/files/"),
+            script.get("/files/", auth=("demo", key[:-5] + "AAAAA")),
+            browser.post("/api/sign-in", json=credentials),
+            stranger.get(f"{locked}/info"),
+            stranger.post(f"{locked}/unlock", json=LINK_PASSWORD),
+            stranger.get(f"{locked}/files/", auth=("", LINK_PASSWORD["password"])),
+        ):
             assert (refusal.status_code, refusal.json()["code"]) == (403, "login_refused"), refusal.url
             assert "too many failed logins; try again in" in refusal.text
         for url in (cluster.https_url("n1"), cluster.https_url("n2"), dmz.front.https_url()):
@@ -77,7 +87,7 @@ def test_an_automatic_ban_blocks_only_passwords_until_a_manual_ban_overlaps(clus
         with pytest.raises((EOFError, OSError)):
             ftplib_client(dmz.front, "n1")
 
-    entry, = (one for one in cluster.status("n2")["attention"] if one["kind"] == "banned-users")
+    (entry,) = (one for one in cluster.status("n2")["attention"] if one["kind"] == "banned-users")
     assert entry["command"] == f"raftmft ban remove {OFFICE}/32"
     cluster.run("ban", "add", "127.0.0.0/31", "--force")
     cluster.settle()

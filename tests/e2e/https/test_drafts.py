@@ -29,8 +29,12 @@ def mailbox():
 @pytest.fixture(scope="module")
 def site(module_clusters, mailbox):
     site = module_clusters(1)
-    for option in (("rules.allowed_hosts", mailbox.server), ("https.public_url", PUBLIC_URL), ("reads.mode", "leased"),
-                   ("audit.opens", "relaxed")):
+    for option in (
+        ("rules.allowed_hosts", mailbox.server),
+        ("https.public_url", PUBLIC_URL),
+        ("reads.mode", "leased"),
+        ("audit.opens", "relaxed"),
+    ):
         site.run("config", "set", *option)
     mailbox.set_up(site)
     return site
@@ -80,10 +84,20 @@ def test_the_terms_are_checked_before_a_draft_exists(site, owner):
     site.run("config", "set", "password.min_length", "8")
     before = owner.get("/api/drafts").json()
     for status, terms in (
-            (400, {"recipients": ["eve"]}), (400, {"password": "x"}), (400, {"expires": "9999d"}),
-            (400, {"message": "x" * 2001}), (400, {"path": "/"}), (400, {"kind": "request"}), (400, {"size": -1}),
-            (400, {"files": 10_001}), (400, {"draft": 0}), (400, {"draft": 1 << 63}), (404, {"draft": 1}),
-            (507, {"size": 2 << 20}), (429, {"recipients": [f"{name}@example.org" for name in "abcdef"]})):
+        (400, {"recipients": ["eve"]}),
+        (400, {"password": "x"}),
+        (400, {"expires": "9999d"}),
+        (400, {"message": "x" * 2001}),
+        (400, {"path": "/"}),
+        (400, {"kind": "request"}),
+        (400, {"size": -1}),
+        (400, {"files": 10_001}),
+        (400, {"draft": 0}),
+        (400, {"draft": 1 << 63}),
+        (404, {"draft": 1}),
+        (507, {"size": 2 << 20}),
+        (429, {"recipients": [f"{name}@example.org" for name in "abcdef"]}),
+    ):
         assert owner.post("/api/drafts", json=terms).status_code == status, terms
     assert owner.post("/api/links", json={"private": True}).status_code == 400
     assert owner.get("/api/drafts").json() == before
@@ -106,15 +120,25 @@ def test_a_private_request_warns_of_a_rule_for_the_former_directory(site, owner)
 
 
 def test_the_script_of_the_manual_sends_a_whole_folder(site, mailbox, tmp_path):
-    entries = {"reports/": b"", "reports/none/": b"", "reports/empty": b"", "reports/.env.local": b"a",
-               "reports/x.tmp": b"b", "reports/März [1] #2%.csv": b"c"}
+    entries = {
+        "reports/": b"",
+        "reports/none/": b"",
+        "reports/empty": b"",
+        "reports/.env.local": b"a",
+        "reports/x.tmp": b"b",
+        "reports/März [1] #2%.csv": b"c",
+    }
     for name, data in entries.items():
         (tmp_path / name).mkdir() if name.endswith("/") else (tmp_path / name).write_bytes(data)
     section = (CHECKOUT / "docs/partners/send.md").read_text().partition("## Send from a script")[2]
     script = re.search("```\n(.*?)```", section, re.DOTALL)[1].replace(PUBLIC_URL, site.https_url())
     key = listed(site, "user", "api-key", "create", "demo", "script")["key"]
-    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True,
-                   env={"PATH": os.environ["PATH"], "API_KEY": key, "CURL_CA_BUNDLE": site.ca})
+    subprocess.run(
+        ["sh", "-c", script],
+        cwd=tmp_path,
+        check=True,
+        env={"PATH": os.environ["PATH"], "API_KEY": key, "CURL_CA_BUNDLE": site.ca},
+    )
 
     mail = mailbox.next_to("eve@example.org")
     assert "reports (folder)" in mail.text and "sendings" not in mail.text + mail.html

@@ -21,8 +21,9 @@ from tests.support.clients.https_fuzz import fuzz
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.icap_scanner import Scanner
 
-pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
-                                  "features.rules.inspection.LOOK_EVERY_S": 0.2})
+pytestmark = pytest.mark.timings(
+    {"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}
+)
 BIG = os.urandom(2_500_000)
 
 
@@ -30,8 +31,12 @@ BIG = os.urandom(2_500_000)
 def cluster(module_clusters, tmp_path_factory):
     """`demo` has folders for the tests: a drop box, a small one, one with retention, and one that a rule empties."""
     cluster = module_clusters(3)
-    for folder, rights, *options in (("box", "drop-box"), ("small", "all", "--quota", "1MiB"), ("kept", "all"),
-                                     ("out", "all")):
+    for folder, rights, *options in (
+        ("box", "drop-box"),
+        ("small", "all", "--quota", "1MiB"),
+        ("kept", "all"),
+        ("out", "all"),
+    ):
         cluster.run("folder", "add", folder, *options)
         cluster.run("folder", "grant", folder, "--user", "demo", "--rights", rights)
     cluster.run("retention", "set", "/:kept", "--versions", "2", "--trash", "1d")
@@ -55,8 +60,9 @@ def start_request(cluster, line, *headers, node="n1"):
     """Sends the head of a request on a new connection, and returns that connection."""
     connection = connect(cluster, node)
     login = base64.b64encode(":".join(demo_login(cluster)).encode()).decode()
-    connection.sendall("\r\n".join([f"{line} HTTP/1.1", "Host: x", f"Authorization: Basic {login}", *headers, "", ""])
-                       .encode())
+    connection.sendall(
+        "\r\n".join([f"{line} HTTP/1.1", "Host: x", f"Authorization: Basic {login}", *headers, "", ""]).encode()
+    )
     return connection
 
 
@@ -102,9 +108,12 @@ def test_validators_and_ranges_agree_on_all_nodes(cluster, one, two, body):
     assert head.headers["content-disposition"].startswith(f'attachment; filename="v{size}___.html"')
     assert head.headers["content-security-policy"].startswith("sandbox")
     assert base64.b64decode(head.headers["repr-digest"].split(":")[1]) == blake3(body).digest()
-    for status, headers in [(304, {"If-None-Match": f"{old}, W/{etag}"}), (412, {"If-Match": old}),
-                            (304, {"If-Modified-Since": head.headers["last-modified"]}),
-                            (416, {"Range": f"bytes={size}-"})]:
+    for status, headers in [
+        (304, {"If-None-Match": f"{old}, W/{etag}"}),
+        (412, {"If-Match": old}),
+        (304, {"If-Modified-Since": head.headers["last-modified"]}),
+        (416, {"Range": f"bytes={size}-"}),
+    ]:
         assert two.get(url, headers=headers).status_code == status, headers
     opens = [record for record in cluster.audit("--kind", "open") if record["path"].startswith(f'/v{size}"')]
     assert [record["outcome"] for record in opens] == ["ok, to write"] * 2, "none of these is a download"
@@ -120,8 +129,10 @@ def test_validators_and_ranges_agree_on_all_nodes(cluster, one, two, body):
 def test_exactly_one_concurrent_conditional_upload_succeeds(cluster, one):
     condition = "If-None-Match: *"
     for success in (201, 204):
-        racers = [start_request(cluster, "PUT /files/lock", condition, "Content-Length: 1", "Expect: 100-continue",
-                                node=node) for node in cluster.names]
+        racers = [
+            start_request(cluster, "PUT /files/lock", condition, "Content-Length: 1", "Expect: 100-continue", node=node)
+            for node in cluster.names
+        ]
         assert [status_of(racer) for racer in racers] == [100] * 3, "all have passed the first check"
         for number, racer in enumerate(racers):
             racer.sendall(b"%d" % number)
@@ -145,21 +156,39 @@ def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
         assert status_of(connection) == 100
         connection.sendall(bytes(size))
         connection.close()
-    for status, path, header in [(507, "/small/full", "Content-Length: 2000000"), (404, "/no/a", "Content-Length: 1"),
-                                 (400, "/part", "Content-Length: 1\r\nContent-Range: bytes 0-0/2")]:
+    for status, path, header in [
+        (507, "/small/full", "Content-Length: 2000000"),
+        (404, "/no/a", "Content-Length: 1"),
+        (400, "/part", "Content-Length: 1\r\nContent-Range: bytes 0-0/2"),
+    ]:
         with start_request(cluster, f"PUT /files{path}", header, "Expect: 100-continue") as connection:
             assert status_of(connection) == status, "it is refused before the body"
-    expected = {"/small/old": "connection lost", "/small/new": "connection lost", "/small/full": "quota",
-                "/no/a": "not found", "/part": "invalid", "/small/endless": "quota", "/long": "connection lost"}
-    wait_for("the audit records", lambda: expected.items() <= {
-        record["path"]: record["outcome"].partition(":")[0] for record in cluster.audit("--kind", "upload_failed")
-    }.items())
+    expected = {
+        "/small/old": "connection lost",
+        "/small/new": "connection lost",
+        "/small/full": "quota",
+        "/no/a": "not found",
+        "/part": "invalid",
+        "/small/endless": "quota",
+        "/long": "connection lost",
+    }
+    wait_for(
+        "the audit records",
+        lambda: (
+            expected.items()
+            <= {
+                record["path"]: record["outcome"].partition(":")[0]
+                for record in cluster.audit("--kind", "upload_failed")
+            }.items()
+        ),
+    )
     assert (names(one, "/small"), one.get("/files/small/old").content) == (["old"], b"old")
 
     with start_request(cluster, "PUT /files/small/slow", "Content-Length: 900000") as connection:
         connection.sendall(b"a")
-        (slow,) = wait_for("the reservation", lambda: json.loads(
-            cluster.run("file", "unfinished", "/:small", "-o", "json").stdout))
+        (slow,) = wait_for(
+            "the reservation", lambda: json.loads(cluster.run("file", "unfinished", "/:small", "-o", "json").stdout)
+        )
         assert "unfinished uploads hold 900000 bytes" in one.put("/files/small/late", BIG[:200_000]).text
         assert str(slow["id"]) in [item["id"] for item in one.get("/api/unfinished").json()["items"]]
         assert [one.delete(f"/api/unfinished/{slow['id']}").status_code for _ in range(2)] == [204, 404]
@@ -168,9 +197,10 @@ def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
 
 
 def test_directories_are_listed_moved_and_removed(cluster, one, two):
-    assert [one.post(f"/files/t/{query}").status_code for query in (
-        "d?action=mkdir", "d/e?action=mkdir&parents", "d?action=mkdir", "d?action=mkdir&parents")] == [
-        404, 201, 409, 204]
+    assert [
+        one.post(f"/files/t/{query}").status_code
+        for query in ("d?action=mkdir", "d/e?action=mkdir&parents", "d?action=mkdir", "d?action=mkdir&parents")
+    ] == [404, 201, 409, 204]
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(lambda name: one.put(f"/files/t/d/{name}", data=name), ["a", "b%20%FF", "c", "e/f"]))
     one.put("/files/outside/x?parents", data=b"x")
@@ -182,12 +212,21 @@ def test_directories_are_listed_moved_and_removed(cluster, one, two):
     assert [(entry["name"], entry["type"]) for entry in rest["entries"]] == [("c", "file"), ("e", "directory")]
     assert rest["next"] is None
 
-    assert [one.post(f"/files/t/d/{query}").status_code for query in (
-        "a?action=copy&to=/t/d/c", "a?action=copy&to=/t/d/c&overwrite", "e?action=copy&to=/t/g",
-        "c?action=move&to=/t/d/a", "c?action=move&to=/t/c")] == [409, 204, 409, 409, 201]
+    assert [
+        one.post(f"/files/t/d/{query}").status_code
+        for query in (
+            "a?action=copy&to=/t/d/c",
+            "a?action=copy&to=/t/d/c&overwrite",
+            "e?action=copy&to=/t/g",
+            "c?action=move&to=/t/d/a",
+            "c?action=move&to=/t/c",
+        )
+    ] == [409, 204, 409, 409, 201]
     assert two.get("/files/t/c").text == "a"
-    assert [one.delete(f"/files/{query}").status_code for query in (
-        "t", "?recursive", "t/link/?recursive", "t?recursive", "t")] == [409, 409, 204, 204, 404]
+    assert [
+        one.delete(f"/files/{query}").status_code
+        for query in ("t", "?recursive", "t/link/?recursive", "t?recursive", "t")
+    ] == [409, 409, 204, 204, 404]
     assert names(two, "/outside") == ["x"], "links are not followed"
     one.put("/files/kept/stays", data=b"x")
     assert (one.delete("/files/kept?recursive").status_code, one.head("/files/kept/stays").status_code) == (409, 200)
@@ -203,16 +242,33 @@ def test_a_search_continues_on_another_node_and_shows_only_what_can_be_listed(on
         if (after := page["next"]) is None:
             break
     assert hrefs == ["/files/needles", "/files/needles/a/Needle%FF", "/files/needles/b/c/needle%202"]
-    assert [one.get(f"/api/search?{query}").status_code for query in (
-        "q=a&path=/box", "q=a&path=/absent", "q=a&path=/needles/hay", "path=/", "q=+", "q=a&after=!", "q=%FF%00",
-    )] == [403, 404, 404, 400, 400, 400, 200]
+    assert [
+        one.get(f"/api/search?{query}").status_code
+        for query in (
+            "q=a&path=/box",
+            "q=a&path=/absent",
+            "q=a&path=/needles/hay",
+            "path=/",
+            "q=+",
+            "q=a&after=!",
+            "q=%FF%00",
+        )
+    ] == [403, 404, 404, 400, 400, 400, 200]
 
 
 def test_a_drop_box_takes_files_and_shows_none(one):
     assert [one.put("/files/box/a", data=b"x").status_code for _ in range(2)] == [201, 403]
-    assert {one.request(method, url).status_code for method, url in [
-        ("GET", "/files/box/"), ("GET", "/files/box/a"), ("HEAD", "/files/box/a"), ("GET", "/zip?dir=/box"),
-        ("DELETE", "/files/box/a"), ("POST", "/files/box/a?action=copy&to=/a")]} == {403}
+    assert {
+        one.request(method, url).status_code
+        for method, url in [
+            ("GET", "/files/box/"),
+            ("GET", "/files/box/a"),
+            ("HEAD", "/files/box/a"),
+            ("GET", "/zip?dir=/box"),
+            ("DELETE", "/files/box/a"),
+            ("POST", "/files/box/a?action=copy&to=/a"),
+        ]
+    } == {403}
     assert one.get("/files/box?stat").json()["rights"] == ["write", "mkdir"]
 
 
@@ -222,8 +278,14 @@ def test_a_zip_download_lists_the_files_that_it_omits(cluster, one):
     cluster.sftp("n1", "ln -s /z z/d/loop\nmkdir z/empty\n")
     archive = zipfile.ZipFile(io.BytesIO(one.post("/zip", data={"dir": "/", "name": ["z", "box", "gone"]}).content))
     assert {name: archive.read(name) for name in archive.namelist() if name.startswith("z/")} == {
-        "z/": b"", "z/.._up": b"..%5Cup", "z/A_b": b"A%3Fb", "z/a_b (2)": b"a:b", "z/d/": b"", "z/empty/": b"",
-        "z/d/big": BIG}
+        "z/": b"",
+        "z/.._up": b"..%5Cup",
+        "z/A_b": b"A%3Fb",
+        "z/a_b (2)": b"a:b",
+        "z/d/": b"",
+        "z/empty/": b"",
+        "z/d/big": BIG,
+    }
     left_out = archive.read("FILES-LEFT-OUT.txt").decode().splitlines()[2:]
     assert sorted(line.partition(":")[0] for line in left_out) == ["box/", "gone", "z/d/loop"]
 
@@ -232,8 +294,10 @@ def test_a_rule_deletes_only_what_the_client_has_received(cluster, one):
     cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--do", "delete")
     for name in ("file", "d/first", "d/second"):
         one.put(f"/files/out/{name}?parents", data=BIG[:160_000])
-    for line, path, read in (("GET /files/out/file", "/out/file", 1),
-                             ("GET /zip?dir=/out/d", "/out/d/second", 170_000)):
+    for line, path, read in (
+        ("GET /files/out/file", "/out/file", 1),
+        ("GET /zip?dir=/out/d", "/out/d/second", 170_000),
+    ):
         connection = start_request(cluster, line)
         assert status_of(connection) == 200
         with connection.makefile("rb") as body:
@@ -246,8 +310,19 @@ def test_a_rule_deletes_only_what_the_client_has_received(cluster, one):
     one.get("/files/out/file", headers={"Range": "bytes=10-"})
     one.get("/zip?dir=/out/d")
     wait_for("the rule", lambda: (names(one, "/out"), names(one, "/out/d")) == (["d"], []))
-    wait_for("the transfers", lambda: ["failed", "ok"] == sorted(row["result"] for row in json.loads(cluster.run(
-        "transfer", "list", "--kind", "download", "-o", "json").stdout)["transfers"] if row["path"] == "/out/d/first"))
+    wait_for(
+        "the transfers",
+        lambda: (
+            ["failed", "ok"]
+            == sorted(
+                row["result"]
+                for row in json.loads(cluster.run("transfer", "list", "--kind", "download", "-o", "json").stdout)[
+                    "transfers"
+                ]
+                if row["path"] == "/out/d/first"
+            )
+        ),
+    )
 
 
 def test_a_user_restores_versions_and_deleted_files(cluster, one, two):
@@ -275,8 +350,18 @@ def test_the_reply_says_what_inspection_has_decided(cluster, one):
         try:
             cluster.run("config", "set", "rules.allowed_hosts", where)
             for name, *hold in (("doc",), ("pdf", "--hold")):
-                cluster.run("rule", "add", name, "--on", "inspect", "--names", f"*.{name}", *hold, "--do",
-                            f"icap url=icap://{where}/scan timeout=5m")
+                cluster.run(
+                    "rule",
+                    "add",
+                    name,
+                    "--on",
+                    "inspect",
+                    "--names",
+                    f"*.{name}",
+                    *hold,
+                    "--do",
+                    f"icap url=icap://{where}/scan timeout=5m",
+                )
             cluster.settle()
             held = one.put("/files/a.pdf", data=b"fine", headers={"If-None-Match": "*"})
             assert (held.status_code, held.json()["pending"], "etag" in held.headers) == (202, True, False)

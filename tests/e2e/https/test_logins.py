@@ -50,7 +50,7 @@ def test_a_revoked_credential_is_refused_by_the_next_request_on_every_node(site)
     assert by_key[0].get(KEYS).status_code == by_key[0].post(KEYS, json={"name": "more"}).status_code == 403
     for body, status in (({"name": "<job>"}, 409), ({"name": ""}, 400), ({"name": "a", "expires": "soon"}, 400)):
         assert by_password[0].post(KEYS, json=body).status_code == status
-    listed, = told(site, "user", "api-key", "list", "jörg")
+    (listed,) = told(site, "user", "api-key", "list", "jörg")
     assert listed.pop("by") == "user jörg" and listed["last_used"]
     assert by_password[1].get(KEYS).json() == {"api_keys": [listed]}
 
@@ -77,10 +77,17 @@ def test_a_password_reset_lists_remaining_access_and_a_revocation_ends_it_on_eve
     downloads = [by_key.get("/files/big", stream=True), visitor.get(shared, stream=True)]
     assert [download.status_code for download in downloads] == [200, 200]
 
-    with subprocess.Popen(site.sftp_command("n3", user="stolen"), stdin=subprocess.PIPE, bufsize=0,
-                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as sftp:
-        wait_for("the SFTP login", lambda: any(
-            (one["user"], one["protocol"]) == ("stolen", "sftp") for one in told(site, "sessions", "list")))
+    with subprocess.Popen(
+        site.sftp_command("n3", user="stolen"),
+        stdin=subprocess.PIPE,
+        bufsize=0,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ) as sftp:
+        wait_for(
+            "the SFTP login",
+            lambda: any((one["user"], one["protocol"]) == ("stolen", "sftp") for one in told(site, "sessions", "list")),
+        )
         reset = site.run("user", "set", "stolen", "--password-stdin", input=b"another-password")
         assert reset.stdout == b"user stolen changed\n"
         assert b"1 SSH key, 1 API key, 1 link" in reset.stderr and b"raftmft user revoke stolen" in reset.stderr
@@ -118,8 +125,11 @@ def test_revoking_a_key_interrupts_its_upload_which_no_other_request_has_seen(si
     key = told(site, "user", "api-key", "create", "sender", "job")
     client = Session(site, auth=("sender", key["key"]))
     with connect(site) as upload:
-        upload.sendall(f"PUT /files/a HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {key['key']}\r\n"
-                       f"content-length: {4 << 20}\r\n\r\n".encode() + bytes(2 << 20))
+        upload.sendall(
+            f"PUT /files/a HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {key['key']}\r\n"
+            f"content-length: {4 << 20}\r\n\r\n".encode()
+            + bytes(2 << 20)
+        )
         wait_for("the upload has begun", lambda: site.audit("--kind", "open", "--user", "sender"))
         assert client.get("/files/a").status_code == 404 and client.get("/files/").json()["entries"] == []
         site.run("user", "api-key", "revoke", "sender", str(key["id"]))
@@ -141,8 +151,12 @@ def test_ending_a_session_after_its_download_keeps_the_connection_for_the_next_u
         connection.sendall(request(f"GET {target}", f"Authorization: Bearer {key['key']}"))
         assert content in answer(connection).body
         site.run("user", "api-key", "revoke", name, str(key["id"]))
-        wait_for("the worker has ended the session", lambda: any(
-            re.search(f"ended session .* user={name} ", log.read_text()) for log in site.folder.glob("n?.log")))
+        wait_for(
+            "the worker has ended the session",
+            lambda: any(
+                re.search(f"ended session .* user={name} ", log.read_text()) for log in site.folder.glob("n?.log")
+            ),
+        )
         for secret, status in ((other, 200), (key["key"], 401)):
             connection.sendall(request("GET /api/me", f"Authorization: Bearer {secret}"))
             assert answer(connection).status == status

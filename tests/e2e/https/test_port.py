@@ -20,9 +20,13 @@ from tests.support.cluster.metrics import metric
 from tests.support.https.certificates import issue
 from tests.support.readiness import readable
 
-pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2,
-                                  "node.listener.client_listener.PATIENCE_S": 0.5,
-                                  "node.listener.handshakes.FRESH_S": 0.05})
+pytestmark = pytest.mark.timings(
+    {
+        "node.listener.ports.CHECK_FILES_S": 0.2,
+        "node.listener.client_listener.PATIENCE_S": 0.5,
+        "node.listener.handshakes.FRESH_S": 0.05,
+    }
+)
 
 
 def about(cluster: Cluster, node: str) -> dict[str, Any]:
@@ -52,7 +56,8 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
     cluster.run("config", "set", "https.public_url", "https://files.example")
     assert cluster.run("https", "ca", node="n2").stdout == open(cluster.ca, "rb").read()
     assert [member["https"] for member in json.loads(cluster.run("member", "list", "-o", "json").stdout)] == [
-        cluster.https_url(name) for name in cluster.names]
+        cluster.https_url(name) for name in cluster.names
+    ]
     sheet = json.loads(cluster.run("user", "sheet", "demo", "-o", "json").stdout)
     assert sheet["https_urls"] == ["https://files.example"] and "https://files.example\n" in sheet["text"]
 
@@ -61,8 +66,13 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
     site = issue(None, "site", "n3.example")
     (cluster.folder / "n3/site.pem").write_bytes(site.certificate + site.key)
     # The groups alone would not show this: they are the same while gossip about the public URL is on its way.
-    wait_for("the new certificates", lambda: about(cluster, "n3")["certificate"]["source"] == "site" and all(
-        "files.example" in about(cluster, name)["certificate"]["names"] for name in ("n1", "n2")))
+    wait_for(
+        "the new certificates",
+        lambda: (
+            about(cluster, "n3")["certificate"]["source"] == "site"
+            and all("files.example" in about(cluster, name)["certificate"]["names"] for name in ("n1", "n2"))
+        ),
+    )
     wait_for("all to know them", lambda: all(groups(cluster, name) == [1, 1, 2] for name in cluster.names))
     items = json.loads(cluster.run("expiring", "--within", "9999d", "-o", "json").stdout)["items"]
     assert [item["name"] for item in items if "https_certificate" in item["fix"]] == ["n3"]
@@ -75,10 +85,15 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
         with https.connect(cluster, node, name=name) as connection:
             assert status_of(connection) == 404
     assert metric(cluster, "n3", "https_relayed_connections_total") == 0
-    assert 0 < metric(cluster, "n3", "https_certificate_end_timestamp_seconds") != metric(
-        cluster, "n1", "https_certificate_end_timestamp_seconds")
-    assert metric(cluster, "n3", "https_certificate_warning_timestamp_seconds") == metric(
-        cluster, "n3", "https_certificate_end_timestamp_seconds") - 14 * 86400
+    assert (
+        0
+        < metric(cluster, "n3", "https_certificate_end_timestamp_seconds")
+        != metric(cluster, "n1", "https_certificate_end_timestamp_seconds")
+    )
+    assert (
+        metric(cluster, "n3", "https_certificate_warning_timestamp_seconds")
+        == metric(cluster, "n3", "https_certificate_end_timestamp_seconds") - 14 * 86400
+    )
     assert b"demo" in https.curl(cluster, "/api/me", node="n1").stdout
 
     # A browser's parallel connections are relayed, and end when their member is killed. New ones go elsewhere.

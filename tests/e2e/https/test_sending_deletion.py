@@ -35,8 +35,11 @@ def test_private_files_are_restored_only_by_name_and_to_another_path(lone, tmp_p
         newer = drafted(owner)
         assert "are left out" in said("file restore /demo --all --from offsite --delete-newer --yes")
         assert [owner.get(f"{one['href']}/sub/a.csv").status_code for one in (sent, newer)] == [404, 200]
-    for line in (f"file restore /demo{sent['path']} --all --from offsite --yes", f"file import {tmp_path}/import /demo",
-                 f"file import {tmp_path}/import /demo{newer['path']}"):
+    for line in (
+        f"file restore /demo{sent['path']} --all --from offsite --yes",
+        f"file import {tmp_path}/import /demo",
+        f"file import {tmp_path}/import /demo{newer['path']}",
+    ):
         assert "is private" in said(line, check=False)
 
     assert "received by requests" in said("user remove demo --dry-run")

@@ -66,11 +66,16 @@ def test_a_person_needs_a_longer_link_password_than_a_program(nodes, owner):
 def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):
     link, number = create(owner, "/out/a.bin", max_downloads=4, password="sesame")
     assert visitor.get(link).status_code == 200 and visitor.get(f"{link}/info").json() == {
-        "locked": True, "needs_password": True, "needs_code": False}
+        "locked": True,
+        "needs_password": True,
+        "needs_code": False,
+    }
     assert [visitor.get(f"{link}/files", auth=auth).status_code for auth in (None, ("", "guess"))] == [401, 401]
     curl(nodes, f"{link}/files", "--head", auth=("", "sesame"))  # is not counted
-    halves = [curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
-              for node, part in (("n1", "0-99999"), ("n2", "100000-"))]
+    halves = [
+        curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
+        for node, part in (("n1", "0-99999"), ("n2", "100000-"))
+    ]
     assert b"".join(halves) == CONTENT
 
     def download(node):
@@ -84,7 +89,9 @@ def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owne
 
     link, number = create(owner, "/out")
     assert [entry["href"] for entry in visitor.get(f"{link}/files/").json()["entries"]] == [
-        f"{link}/files/a.bin", f"{link}/files/sub"]
+        f"{link}/files/a.bin",
+        f"{link}/files/sub",
+    ]
     nodes.sftp("n1", "ln -s ../secret out/way\n")
     assert visitor.get(f"{link}/files/way").status_code == 404
     assert visitor.put(f"{link}/files/new", data=b"x").status_code == 403
@@ -111,16 +118,26 @@ def test_visitors_at_one_address_are_distinguished_on_every_node(nodes, owner, v
         assert neighbor.get(f"{link}/files").status_code == 410 and visitor.get(f"{link}/info").json()["may_repeat"]
         assert visitor.get(f"{nodes.https_url('n3')}{link}/files").content == CONTENT
         assert curl(nodes, f"{link}/files", node="n3", auth=("", "")).stdout == CONTENT
-        first, again, other = (browser.post(f"{request}/uploads", headers=tus).headers["location"]
-                               for browser in (visitor, visitor, neighbor))
+        first, again, other = (
+            browser.post(f"{request}/uploads", headers=tus).headers["location"]
+            for browser in (visitor, visitor, neighbor)
+        )
         assert first == again != other
 
 
 def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mailbox):
     terms = {"kind": "request", "emails": ["Eve@example.org"]}
     assert owner.post("/api/links", json={"path": "/in", **terms}).status_code == 409
-    nodes.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
-              f"mail server={mailbox.server} tls=no from=files@example.org to=ops@example.org")
+    nodes.run(
+        "rule",
+        "add",
+        "codes",
+        "--on",
+        "link-used",
+        "--disabled",
+        "--do",
+        f"mail server={mailbox.server} tls=no from=files@example.org to=ops@example.org",
+    )
     nodes.run("config", "set", "links.mail_rule", "codes")
     link, number = create(owner, "/in", **terms)
     assert visitor.put(f"{link}/files/x", data=b"x").status_code == 401
@@ -137,13 +154,24 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     stored = visitor.put(f"{link}/files/taken.txt", data=b"by PUT", headers={"if-none-match": "*"})
     assert (stored.status_code, stored.json()) == (201, {"name": "taken.txt", "pending": False})
     tus = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream"}
-    upload = visitor.post(f"{link}/uploads", data=b"by ", headers={
-        **tus, "upload-length": "6", "upload-metadata": f"filename {base64.b64encode(b'taken.txt').decode()}"})
+    upload = visitor.post(
+        f"{link}/uploads",
+        data=b"by ",
+        headers={**tus, "upload-length": "6", "upload-metadata": f"filename {base64.b64encode(b'taken.txt').decode()}"},
+    )
     assert visitor.post(f"{link}/files/", files={"file": ("taken.txt", CONTENT)}).status_code == 201
-    assert visitor.patch(nodes.https_url("n1") + upload.headers["location"], data=b"tus",
-                         headers={**tus, "upload-offset": "3"}).status_code == 204
+    assert (
+        visitor.patch(
+            nodes.https_url("n1") + upload.headers["location"], data=b"tus", headers={**tus, "upload-offset": "3"}
+        ).status_code
+        == 204
+    )
     assert [owner.get(f"/files/in/taken{ending}.txt").content for ending in ("", " (2)", " (3)", " (4)")] == [
-        CONTENT, b"by PUT", b"by tus", CONTENT]
+        CONTENT,
+        b"by PUT",
+        b"by tus",
+        CONTENT,
+    ]
     assert visitor.get(f"{link}/files/").status_code == 403
     assert visitor.put(f"{link}/files/x", data=b"x", headers={"origin": "https://example.org"}).status_code == 403
 
@@ -163,8 +191,9 @@ def test_each_recipient_gets_a_personal_link_by_mail(nodes, owner, visitor, mail
     nodes.run("config", "set", "https.public_url", "https://files.example.com")
     answer = owner.post("/api/links", json={**terms, "require_code": True}, headers={"host": "elsewhere.example.net"})
     about = f"/api/links/{answer.json()['id']}"
-    eve, joe = (mailbox.next_to(f"{name}@example.org").url.removeprefix("https://files.example.com")
-                for name in ("eve", "joe"))
+    eve, joe = (
+        mailbox.next_to(f"{name}@example.org").url.removeprefix("https://files.example.com") for name in ("eve", "joe")
+    )
     assert eve != joe and "sender" not in visitor.get(f"{eve}/info").json()
 
     assert visitor.post(f"{eve}/code", json={"email": "joe@example.org"}).status_code == 204
@@ -179,7 +208,9 @@ def test_each_recipient_gets_a_personal_link_by_mail(nodes, owner, visitor, mail
     assert owner.post(f"{about}/withdraw", json={"email": "Eve@example.org"}).status_code == 204
     assert [visitor.get(f"{link}/files/a.bin").status_code for link in (eve, joe)] == [404, 401]
     assert [one["withdrawn"] for one in listed(nodes, "link", "show", about.rpartition("/")[2])["recipients"]] == [
-        True, False]
+        True,
+        False,
+    ]
 
 
 def test_a_sending_is_corrected_extended_and_limited_for_each_recipient(nodes, owner, visitor, mailbox):
@@ -232,11 +263,18 @@ def test_a_request_link_needs_a_name_and_has_a_size_limit(owner, visitor):
     link, number = create(owner, "/in", kind="request", ask_name=True, max_bytes=len(CONTENT) + 5)
     assert visitor.put(f"{link}/files/x", data=b"x").json()["code"] == "name_required"
     name = {"x-uploader-name": "Zoë".encode()}
-    assert [visitor.put(f"{link}/files/x", data=data, headers=name).status_code
-            for data in (CONTENT, b"6 byte", iter([b"6 byte"]), b"fits")] == [201, 413, 413, 201]
+    assert [
+        visitor.put(f"{link}/files/x", data=data, headers=name).status_code
+        for data in (CONTENT, b"6 byte", iter([b"6 byte"]), b"fits")
+    ] == [201, 413, 413, 201]
     assert [use["name"] for use in owner.get(f"/api/links/{number}").json()["uses"]] == ["Zoë"] * 2
-    deferred = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream", "upload-defer-length": "1",
-                "upload-metadata": "filename eA==", **name}
+    deferred = {
+        "tus-resumable": "1.0.0",
+        "content-type": "application/offset+octet-stream",
+        "upload-defer-length": "1",
+        "upload-metadata": "filename eA==",
+        **name,
+    }
     assert visitor.post(f"{link}/uploads", data=b"12", headers=deferred).status_code == 413
 
 

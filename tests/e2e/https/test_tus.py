@@ -34,8 +34,11 @@ class Tus(https.Session):
 
     def create(self, path, length, data=b"", headers=(), **metadata):
         size = {"Upload-Defer-Length": "1"} if length is None else {"Upload-Length": str(length)}
-        return self.post("/uploads", data=data, headers={
-            **CONTENT, **size, **dict(headers), "Upload-Metadata": encoded({"path": path, **metadata})})
+        return self.post(
+            "/uploads",
+            data=data,
+            headers={**CONTENT, **size, **dict(headers), "Upload-Metadata": encoded({"path": path, **metadata})},
+        )
 
     def new(self, *args, **metadata):
         reply = self.create(*args, **metadata)
@@ -50,8 +53,12 @@ class Tus(https.Session):
         framing = {"Transfer-Encoding": "chunked"} if length is None else {"Content-Length": str(length)}
         connection = http.client.HTTPConnection("localhost")
         connection.sock = https.connect(self.cluster, self.node)
-        connection.request(method, url, data, {**CONTENT, **headers, **framing,
-                                               "Tus-Resumable": "1.0.0", "Authorization": basic(self.cluster)})
+        connection.request(
+            method,
+            url,
+            data,
+            {**CONTENT, **headers, **framing, "Tus-Resumable": "1.0.0", "Authorization": basic(self.cluster)},
+        )
         return connection
 
 
@@ -70,8 +77,11 @@ def refusal(reply):
 
 def published(cluster, name, node=None):
     """The digests of the versions that were published under a name."""
-    return [record["digest"] for record in cluster.audit(node=node)
-            if record["kind"] == "publish" and record["path"] == f"/{name}"]
+    return [
+        record["digest"]
+        for record in cluster.audit(node=node)
+        if record["kind"] == "publish" and record["path"] == f"/{name}"
+    ]
 
 
 def fetched(cluster, name, folder, node=None):
@@ -104,8 +114,13 @@ def test_a_file_arrives_in_pieces_and_is_published_once_with_its_digest(one, tus
     assert described.headers["Upload-Metadata"] == encoded({"path": b"/pieces", "mtime": b"1600000000.25"})
     assert described.headers["Cache-Control"] == "no-store" and described.headers["Upload-Expires"].endswith("GMT")
     assert refusal(tus.append(url, 9, b"x")) == (409, "wrong_offset")
-    assert offset(tus.post(url, data=iter([data[10:cut]]), headers={
-        **CONTENT, "Upload-Offset": "10", "X-HTTP-Method-Override": "PATCH"})) == (204, cut)
+    assert offset(
+        tus.post(
+            url,
+            data=iter([data[10:cut]]),
+            headers={**CONTENT, "Upload-Offset": "10", "X-HTTP-Method-Override": "PATCH"},
+        )
+    ) == (204, cut)
     assert offset(tus.append(url, cut, data[cut:])) == (204, len(data))
     assert fetched(one, "pieces", tmp_path) == b"old"
 
@@ -141,9 +156,18 @@ def test_head_publishes_a_file_whose_bytes_have_all_arrived(one, tus):
     url = tus.new(b"/all", 3)
     with closing(http.client.HTTPConnection("localhost")) as stalled:
         stalled.sock = https.connect(one)
-        stalled.request("PATCH", url, b"3\r\nabc\r\n", {
-            **CONTENT, "Upload-Offset": "0", "Transfer-Encoding": "chunked", "Tus-Resumable": "1.0.0",
-            "Authorization": basic(one)})
+        stalled.request(
+            "PATCH",
+            url,
+            b"3\r\nabc\r\n",
+            {
+                **CONTENT,
+                "Upload-Offset": "0",
+                "Transfer-Encoding": "chunked",
+                "Tus-Resumable": "1.0.0",
+                "Authorization": basic(one),
+            },
+        )
         wait_for("the last checkpoint", lambda: checkpoints(one)["/demo/all"] == (3, True))
         assert published(one, "all") == []
         assert offset(tus.head(url)) == (200, 3)
@@ -174,12 +198,20 @@ def test_bad_requests_are_refused_and_change_nothing(one, tus):
     old = tus.post("/uploads", headers={"Tus-Resumable": "0.2.2"})
     assert (old.status_code, old.headers["Tus-Version"]) == (412, "1.0.0")
     for reply, expected in [
-        (tus.create(b"/a/../b", 1), 400), (tus.create(b"/", 1), 400), (tus.create(b"/a", -1), 400),
-        (tus.create(b"/a", 1, overwrite=b"no"), 400), (tus.create(b"/a", 1, idempotency_key=b"short"), 400),
-        (tus.create(b"/missing/a", 1), 404), (tus.create(b"/a", 1 << 50), 413), (tus.create(b"/a", 1, b"ab"), 413),
-        (tus.append(url, 3, bytes(8)), 413), (tus.append(url, 3, iter([bytes(8)])), 413),
-        (tus.append(url, 3, b"d", **{"Content-Type": "text/plain"}), 415), (tus.append(url, "x", b"d"), 400),
-        (tus.append(url, 3, b"d", **{"Upload-Length": "11"}), 400), (tus.append(url + "0", 3, b"d"), 404),
+        (tus.create(b"/a/../b", 1), 400),
+        (tus.create(b"/", 1), 400),
+        (tus.create(b"/a", -1), 400),
+        (tus.create(b"/a", 1, overwrite=b"no"), 400),
+        (tus.create(b"/a", 1, idempotency_key=b"short"), 400),
+        (tus.create(b"/missing/a", 1), 404),
+        (tus.create(b"/a", 1 << 50), 413),
+        (tus.create(b"/a", 1, b"ab"), 413),
+        (tus.append(url, 3, bytes(8)), 413),
+        (tus.append(url, 3, iter([bytes(8)])), 413),
+        (tus.append(url, 3, b"d", **{"Content-Type": "text/plain"}), 415),
+        (tus.append(url, "x", b"d"), 400),
+        (tus.append(url, 3, b"d", **{"Upload-Length": "11"}), 400),
+        (tus.append(url + "0", 3, b"d"), 404),
         (tus.post(url), 405),
     ]:
         assert refusal(reply)[0] == expected, reply.text
@@ -227,8 +259,11 @@ def test_only_verified_bytes_become_part_of_the_offset(one, tus):
 
 def test_the_checksum_of_a_whole_file_is_verified_before_it_is_published(tus):
     tus.new(b"/whole", 3, b"old")
-    for stated, last, status, content in ((sha256, b"X", 460, b"old"), (sha1, b"X", 460, b"old"),
-                                          (sha256, b"c", 204, b"abc")):
+    for stated, last, status, content in (
+        (sha256, b"X", 460, b"old"),
+        (sha1, b"X", 460, b"old"),
+        (sha256, b"c", 204, b"abc"),
+    ):
         url = tus.new(b"/whole", 3, headers=stated(b"abc"))
         assert offset(tus.append(url, 0, b"ab", **stated(b"abc"))) == (204, 2)
         assert tus.head(url).headers["Upload-Metadata"] == encoded({"path": b"/whole"})
@@ -239,8 +274,13 @@ def test_the_checksum_of_a_whole_file_is_verified_before_it_is_published(tus):
     assert refusal(tus.append(url, 3, b"", **sha256(b"abc"), **{"Upload-Length": "3"}))[0] == 460
     assert not tus.head(url).ok, "HEAD must not publish what was refused"
     for status, headers, metadata in [
-            (460, sha1(b"new"), {}), (460, {}, {"checksum": b"MD5 " + b"0" * 32}), (409, {"If-None-Match": "*"}, {}),
-            (400, {"Upload-Concat": "partial"}, {}), (400, {"If-Match": '"1"'}, {}), (400, {"Upload-Offset": "3"}, {})]:
+        (460, sha1(b"new"), {}),
+        (460, {}, {"checksum": b"MD5 " + b"0" * 32}),
+        (409, {"If-None-Match": "*"}, {}),
+        (400, {"Upload-Concat": "partial"}, {}),
+        (400, {"If-Match": '"1"'}, {}),
+        (400, {"Upload-Offset": "3"}, {}),
+    ]:
         assert refusal(tus.create(b"/whole", 3, b"bad", headers, **metadata))[0] == status, headers
     assert tus.get("/files/whole").content == b"abc"
 
@@ -250,21 +290,29 @@ def test_the_file_api_stores_exactly_the_file_or_keeps_the_old_one(one, tus):
     form = {"files": {"file": ("a", data)}}
     assert tus.post("/files/forms/?parents", **form, headers=sha256(data)).json()["path"] == "/forms/a"
     for status, query, options in [
-            (400, "", {"data": b"bad", "headers": sha256(b"new")}), (409, "?overwrite=false", {"data": b"bad"}),
-            (400, "?append", {"data": b"bad"}), (400, "", {"data": iter([b"bad"]), "headers": {"X-File-Size": "9"}}),
-            (400, "", {**form, "headers": {"Content-Type": "multipart/form-data"}}),
-            (400, "", {"files": {"file": b"bad", "second": b"bad"}}),
-            (400, "", {"files": {"file": b"bad", "chunks": (None, "2")}}),
-            (409, "", {"files": {"file": b"bad", "overwrite": (None, "false")}})]:
+        (400, "", {"data": b"bad", "headers": sha256(b"new")}),
+        (409, "?overwrite=false", {"data": b"bad"}),
+        (400, "?append", {"data": b"bad"}),
+        (400, "", {"data": iter([b"bad"]), "headers": {"X-File-Size": "9"}}),
+        (400, "", {**form, "headers": {"Content-Type": "multipart/form-data"}}),
+        (400, "", {"files": {"file": b"bad", "second": b"bad"}}),
+        (400, "", {"files": {"file": b"bad", "chunks": (None, "2")}}),
+        (409, "", {"files": {"file": b"bad", "overwrite": (None, "false")}}),
+    ]:
         assert tus.put(url + query, **options).status_code == status, options
     plain = {"Content-Type": "text/plain"}
     assert with_trailers(tus, "PUT", url, b"bad", sha256(b"new"), plain) == 400
     assert b"would empty" in https.curl(one, url, "-X", "PUT", check=False).stdout
     assert (tus.delete(f"{url}?dry_run").status_code, tus.get(url).content) == (400, data)
     assert tus.put("/files/forms", files={"file": ("a", b"new")}).status_code == 204
-    wait_for("the record", lambda: any(
-        record["path"] == "/forms/a" and record["outcome"].startswith("invalid: the content does not match Repr-Digest")
-        for record in one.audit("--kind", "upload_failed")))
+    wait_for(
+        "the record",
+        lambda: any(
+            record["path"] == "/forms/a"
+            and record["outcome"].startswith("invalid: the content does not match Repr-Digest")
+            for record in one.audit("--kind", "upload_failed")
+        ),
+    )
 
 
 def test_a_file_beyond_the_size_limit_is_refused_when_its_size_is_known(one, tus):
@@ -283,16 +331,26 @@ def test_tus_js_client_finishes_an_overwrite_through_another_node(cluster, tmp_p
     second, third = (name for name in cluster.names if name != serving)
     with Tus(cluster, serving) as tus:
         tus.new(b"/big", 3, b"old")
-    asked = {"urls": [cluster.https_url(serving), cluster.https_url(second)], "file": str(source),
-             "metadata": {"filename": "big"}, "authorization": basic(cluster), "chunkBytes": 3 * MIB + 1,
-             "pauseAtBytes": 5 * MIB}
+    asked = {
+        "urls": [cluster.https_url(serving), cluster.https_url(second)],
+        "file": str(source),
+        "metadata": {"filename": "big"},
+        "authorization": basic(cluster),
+        "chunkBytes": 3 * MIB + 1,
+        "pauseAtBytes": 5 * MIB,
+    }
     with subprocess.Popen(
-            ["node", str(Path(__file__).parents[2] / "support/clients/tus_client.js"), json.dumps(asked)], text=True,
-            stdout=subprocess.PIPE, env={**os.environ, "NODE_PATH": str(PACKAGES), "NODE_EXTRA_CA_CERTS": cluster.ca},
+        ["node", str(Path(__file__).parents[2] / "support/clients/tus_client.js"), json.dumps(asked)],
+        text=True,
+        stdout=subprocess.PIPE,
+        env={**os.environ, "NODE_PATH": str(PACKAGES), "NODE_EXTRA_CA_CERTS": cluster.ca},
     ) as client:
         try:
             assert [client.stdout.readline().strip() for _ in range(3)] == [
-                "POST 201 0", f"PATCH 204 {3 * MIB + 1}", "paused"]
+                "POST 201 0",
+                f"PATCH 204 {3 * MIB + 1}",
+                "paused",
+            ]
             assert fetched(cluster, "big", tmp_path, serving) == b"old"
             cluster.kill(serving)
             replies = [line.split() for line in client.stdout]

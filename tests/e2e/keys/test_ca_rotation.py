@@ -50,7 +50,8 @@ def uploading(cluster: Cluster, node: str) -> Iterator[None]:
 
 
 def test_transfers_continue_and_a_member_that_missed_a_rotation_can_form_the_quorum(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     old = tmp_path / "old.crt"
     old.write_bytes(Path(cluster.ca).read_bytes())
     with uploading(cluster, "n2"):
@@ -60,9 +61,13 @@ def test_transfers_continue_and_a_member_that_missed_a_rotation_can_form_the_quo
         assert cluster.attention() == [["authority"]] * 3 and install_bundle(cluster, "n3") == 2
         assert ftps.lftp(cluster, "n1", tmp_path, "cat data") == CONTENT
         assert not ca(cluster, "n1", "finish")["warning"]
-        wait_for("the switch", lambda: all(
-            https.curl(cluster, "/", "--cacert", str(old), node=node, check=False).returncode == UNTRUSTED
-            for node in cluster.names))
+        wait_for(
+            "the switch",
+            lambda: all(
+                https.curl(cluster, "/", "--cacert", str(old), node=node, check=False).returncode == UNTRUSTED
+                for node in cluster.names
+            ),
+        )
         assert ftps.lftp(cluster, "n1", tmp_path, "cat data") == CONTENT
 
     leader = cluster.leader()
@@ -76,8 +81,10 @@ def test_transfers_continue_and_a_member_that_missed_a_rotation_can_form_the_quo
     await_adoption(cluster, absent, other)
     assert install_bundle(cluster, absent) == 1
     for node in (absent, other):
-        wait_for("the new certificate",
-                 lambda node=node: https.curl(cluster, "/files/data", node=node, check=False).stdout == CONTENT)
+        wait_for(
+            "the new certificate",
+            lambda node=node: https.curl(cluster, "/files/data", node=node, check=False).stdout == CONTENT,
+        )
 
 
 @pytest.mark.soak
@@ -87,8 +94,12 @@ def test_the_leader_and_then_all_members_are_killed_during_a_rotation(cluster: C
     leader = cluster.leader()
     with ThreadPoolExecutor(1) as threads:
         threads.submit(cluster.run, "ca", "rotate", node=leader, check=False)
-        wait_for("the phase", lambda: (about := ca(cluster, leader, "status"))["overlap_ends"]
-                 and len(about["awaited_members"]) <= awaited)
+        wait_for(
+            "the phase",
+            lambda: (
+                (about := ca(cluster, leader, "status"))["overlap_ends"] and len(about["awaited_members"]) <= awaited
+            ),
+        )
         cluster.kill(leader)
     cluster.leader()
     cluster.kill(*cluster.running())
@@ -137,8 +148,22 @@ def test_hosts_join_rejoin_recover_and_restore_after_a_rotation(hosts: Hosts, tm
     assert rotate(a) == 4
     hosts.end(a)
     restored = Host("r", tmp_path / "r")
-    hosts.json(restored, "restore", str(backup), "--name", "r", "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
-               "--key-export", str(export), "--passphrase-file", str(passphrase), *port_options())
+    hosts.json(
+        restored,
+        "restore",
+        str(backup),
+        "--name",
+        "r",
+        "--advertise",
+        "127.0.0.1",
+        "--listen",
+        "127.0.0.1",
+        "--key-export",
+        str(export),
+        "--passphrase-file",
+        str(passphrase),
+        *port_options(),
+    )
     start(restored)
     assert rotate(restored) == 2
 

@@ -51,18 +51,27 @@ def test_certificates_are_listed_renewed_and_revoked(cluster: Cluster) -> None:
     revoked = json.loads(cluster.run("cert", "revoke", third, "-o", "json", node=other).stdout)["revoked"]
     assert revoked == [on_disk(cluster, third)]
     began = time.monotonic()
-    wait_for("the others to shut it out", lambda: all(
-        next(m for m in cluster.status(name)["members"] if m["name"] == third)["state"] != "alive"
-        for name in (leader, other)))
+    wait_for(
+        "the others to shut it out",
+        lambda: all(
+            next(m for m in cluster.status(name)["members"] if m["name"] == third)["state"] != "alive"
+            for name in (leader, other)
+        ),
+    )
     denial_reason = time.monotonic()
     wait_for("it to know that it is alone", lambda: cluster.status(third)["verdict"] == "no-quorum")
     tiers.assert_within(time.monotonic() - denial_reason, 10, "the revoked member reports no quorum")
     print(f"no quorum and not alive after {time.monotonic() - began:.1f} s")
     for name in (leader, other):
         assert "no longer listed" in (cluster.folder / f"{name}.log").read_text(), "people can read why"
-    wait_for("it to log that each refused it", lambda: all(
-        f"{ids[name]} refused the link: your certificate is not listed" in (cluster.folder / f"{third}.log").read_text()
-        for name in (leader, other)))
+    wait_for(
+        "it to log that each refused it",
+        lambda: all(
+            f"{ids[name]} refused the link: your certificate is not listed"
+            in (cluster.folder / f"{third}.log").read_text()
+            for name in (leader, other)
+        ),
+    )
     refused = cluster.run("cert", "revoke", "nobody", check=False, node=other)
     assert refused.returncode == 1 and b"no listed certificate has" in refused.stderr
     cluster.sftp(other, f"put {Path(__file__)} after")

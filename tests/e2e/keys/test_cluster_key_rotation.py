@@ -22,16 +22,19 @@ def test_a_member_that_was_away_fetches_the_key_and_a_power_cut_changes_nothing(
     first = keys(five, leader)
     five.kill(away)
     five.run("member", "remove", gone, "--force", node=leader)
-    wait_for("another key on all that are here", lambda: all(
-        len(keys(five, name)) == 1 and keys(five, name) != first for name in stay))
+    wait_for(
+        "another key on all that are here",
+        lambda: all(len(keys(five, name)) == 1 and keys(five, name) != first for name in stay),
+    )
     new = keys(five, leader)
     assert {tuple(keys(five, name)) for name in stay} == {tuple(new)} and keys(five, away) == first
     five.restart(away)
     everyone = [*stay, away]
     five.settle(*everyone)
     wait_for("the key where it was away", lambda: keys(five, away) == new)
-    wait_for("all to hear each other's gossip", lambda: all(
-        five.status(name).get("verdict") == "ok" for name in everyone))
+    wait_for(
+        "all to hear each other's gossip", lambda: all(five.status(name).get("verdict") == "ok" for name in everyone)
+    )
     five.kill(*everyone)
     five.restart(*everyone)
     five.settle(*everyone)

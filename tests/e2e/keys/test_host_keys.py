@@ -42,13 +42,16 @@ class Client:
 
 def keygen(folder: Path, kind: str, passphrase: str = "") -> tuple[Path, str]:
     path = folder / kind
-    subprocess.run(["ssh-keygen", "-q", "-t", kind, "-b", {"rsa": "2048", "ecdsa": "256"}[kind], "-N", passphrase,
-                    "-f", path], check=True)
+    subprocess.run(
+        ["ssh-keygen", "-q", "-t", kind, "-b", {"rsa": "2048", "ecdsa": "256"}[kind], "-N", passphrase, "-f", path],
+        check=True,
+    )
     return path, " ".join(path.with_suffix(".pub").read_text().split()[:2])
 
 
 def test_clients_learn_a_rotated_host_key_and_a_member_that_was_down_serves_it(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     leader = cluster.leader()
     here, away = (name for name in cluster.names if name != leader)
     old = host_keys(cluster)
@@ -76,8 +79,11 @@ def test_clients_learn_a_rotated_host_key_and_a_member_that_was_down_serves_it(
     before = KeyRing.load(ring).names()
     cluster.run("member", "remove", away, "--force", node=here)
     wait_for("another cluster key", lambda: len(names := KeyRing.load(ring).names()) == 1 and names != before)
-    ecdsa = next(key for key in json.loads(cluster.run("hostkey", "list", "-o", "json", node=here).stdout)
-                 if key["state"] == "current" and key["type"].startswith("ecdsa"))
+    ecdsa = next(
+        key
+        for key in json.loads(cluster.run("hostkey", "list", "-o", "json", node=here).stdout)
+        if key["state"] == "current" and key["type"].startswith("ecdsa")
+    )
     cluster.run("hostkey", "remove", ecdsa["fingerprint"], node=here)
     assert b"raftmft hostkey add ecdsa" in cluster.run("hostkey", "list", node=here).stdout
     cluster.run("hostkey", "add", "ecdsa", node=here)
@@ -139,9 +145,12 @@ def test_the_ssh_algorithms_setting_applies_on_every_node(reconfigured: Cluster,
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
     everywhere(False)  # demo's key is Ed25519; its password is still good
     for node in cluster.names:
+
         def acme(*options: str, name: str = node) -> int:
-            return cluster.sftp(name, "pwd\n", *client.options, *options, user="acme", key=str(key),
-                                check=False).returncode
+            return cluster.sftp(
+                name, "pwd\n", *client.options, *options, user="acme", key=str(key), check=False
+            ).returncode
+
         assert acme() == 0 and acme("-o", "KexAlgorithms=ecdh-sha2-nistp256") == 0
         assert acme("-o", "KexAlgorithms=curve25519-sha256") == 255
         assert acme("-o", "HostKeyAlgorithms=ssh-ed25519") == 255

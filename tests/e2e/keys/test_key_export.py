@@ -10,12 +10,14 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 
 def test_a_removal_outdates_the_export_and_an_export_from_a_stopped_member_ends_the_warning(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     write_file(tmp_path / "pass", b"a long passphrase of ours")
 
     def export(node: str) -> str:
-        return cluster.run("key", "export", "--passphrase-file", str(tmp_path / "pass"), "--out", str(tmp_path / node),
-                           node=node).stderr.decode()
+        return cluster.run(
+            "key", "export", "--passphrase-file", str(tmp_path / "pass"), "--out", str(tmp_path / node), node=node
+        ).stderr.decode()
 
     def backup_warning(name: str) -> str:
         done = cluster.run("backup", "create", "--out", str(tmp_path / name), "-o", "json", node="n1")

@@ -73,8 +73,10 @@ def test_a_member_reconnects_after_missing_renewals_and_a_cluster_key_rotation(c
     cluster.kill(away)
     renew(cluster, *stay)
     cluster.run("member", "remove", gone, "--force", node=leader)
-    wait_for("another key on all that are here", lambda: all(
-        len(keys(cluster, name)) == 1 and keys(cluster, name) != first for name in stay))
+    wait_for(
+        "another key on all that are here",
+        lambda: all(len(keys(cluster, name)) == 1 and keys(cluster, name) != first for name in stay),
+    )
     renew(cluster, *stay)  # signed with what the new key unseals
     cluster.restart(away)
     assert_well(cluster, *stay, away)
@@ -100,9 +102,13 @@ def test_a_member_removed_while_down_is_refused_by_members_with_renewed_certific
     renew(cluster, leader, other)
     cluster.run("member", "remove", away, "--force", node=leader)
     cluster.restart(away)
-    wait_for("each to refuse it", lambda: all(
-        f"{member_id(cluster, name)} refused the link: your certificate is not listed" in log_of(cluster, away)
-        for name in (leader, other)))
+    wait_for(
+        "each to refuse it",
+        lambda: all(
+            f"{member_id(cluster, name)} refused the link: your certificate is not listed" in log_of(cluster, away)
+            for name in (leader, other)
+        ),
+    )
     assert cluster.run("status", node=away, check=False).returncode == 4
     cluster.sftp(other, f"put {Path(__file__)} after")
 
@@ -121,9 +127,13 @@ def test_a_returning_member_learns_that_a_renewed_certificate_was_revoked(cluste
     began = time.monotonic()
     wait_for("it to be alone", lambda: cluster.status(stolen)["verdict"] == "no-quorum")
     tiers.assert_within(time.monotonic() - began, 10, "the revoked member reports no quorum")
-    wait_for("gossip to miss it, once the cluster key is changed", lambda: all(
-        next(m for m in cluster.status(name)["members"] if m["name"] == stolen)["state"] != "alive"
-        for name in (away, stays)))
+    wait_for(
+        "gossip to miss it, once the cluster key is changed",
+        lambda: all(
+            next(m for m in cluster.status(name)["members"] if m["name"] == stolen)["state"] != "alive"
+            for name in (away, stays)
+        ),
+    )
     for name in (away, stays):
         cluster.sftp(name, f"put {Path(__file__)} through-{name}")
     listed = cluster.run("cert", "list", "-o", "json", node=away).stdout.decode()

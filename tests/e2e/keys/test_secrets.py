@@ -94,8 +94,9 @@ class Thief:
     def successor(self) -> CertificateFiles:
         """Another certificate: signed with the authority's key, and vouched for by the stolen one."""
         files, folder = self.data_dir.certificates, self.data_dir.path / "successor"
-        authority = Issued(files.authority.read_bytes(),
-                           unseal(self.key, AUTHORITY_KEY, bytes.fromhex(self.seed.sealed_ca_key)))
+        authority = Issued(
+            files.authority.read_bytes(), unseal(self.key, AUTHORITY_KEY, bytes.fromhex(self.seed.sealed_ca_key))
+        )
         made = issue_member(authority, self.seed.me)
         chained = succeed(load_member(files), made.certificate, self.seed.cluster_id, self.seed.me)
         folder.mkdir(exist_ok=True)
@@ -105,14 +106,18 @@ class Thief:
 
     def link(self, name: str, files: CertificateFiles | None = None) -> str:
         """Why a control link is refused; "" if it is opened."""
-        me = LocalIdentity.load(self.seed.me, self.seed.cluster_id, files or self.data_dir.certificates,
-                                hello.nobody_else)
+        me = LocalIdentity.load(
+            self.seed.me, self.seed.cluster_id, files or self.data_dir.certificates, hello.nobody_else
+        )
         theirs = fingerprint_of_pem((self.cluster.folder / name / "keys" / "node.crt").read_bytes())
 
         async def dial() -> str:
             try:
-                (await hello.dial(me, self._id(name), self._address(name, "peer"), peer.CONTROL,
-                                  lambda: {theirs: self._id(name)})).close()
+                (
+                    await hello.dial(
+                        me, self._id(name), self._address(name, "peer"), peer.CONTROL, lambda: {theirs: self._id(name)}
+                    )
+                ).close()
             except PeerRefused as refusal:
                 return str(refusal)
             return ""
@@ -131,10 +136,17 @@ def bound(sock: socket.socket, address: tuple[str, int]) -> bool:
 def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> None:
     key = Ed25519PrivateKey.generate()
     seed = key.private_bytes_raw()
-    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH,
-                            serialization.NoEncryption())
-    for text in (pem, repr(pem).encode(), b"x" + seed, seed.hex().encode(), base64.b64encode(b"ab" + seed + b"c"),
-                 base64.urlsafe_b64encode(b"a" + seed)):
+    pem = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    )
+    for text in (
+        pem,
+        repr(pem).encode(),
+        b"x" + seed,
+        seed.hex().encode(),
+        base64.b64encode(b"ab" + seed + b"c"),
+        base64.urlsafe_b64encode(b"a" + seed),
+    ):
         (tmp_path / "file").write_bytes(text)
         assert where(tmp_path, seed) == {"file"}, text
     assert where(tmp_path, bytes(reversed(seed))) == set()
@@ -149,18 +161,25 @@ def test_a_stolen_host_is_locked_out_and_no_plaintext_secret_is_on_disk(clusters
     assert four.sftp_with_password(stay[0], f"put {__file__} a\n", demo["password"]).returncode == 0
     four.sftp(stay[1], f"put {__file__} b")
     four.run("user", "add", "acme", "--password-stdin", input=password.encode() + b"\n", node=stay[0])
-    admin_token = json.loads(four.run("admin-token", "create", "watch", "--role", "viewer", "-o", "json",
-                                      node=stay[0]).stdout)["token"]
+    admin_token = json.loads(
+        four.run("admin-token", "create", "watch", "--role", "viewer", "-o", "json", node=stay[0]).stdout
+    )["token"]
     join_token = four.run("token", "create", node=stay[0]).stdout.decode().split()[-1]
     four.settle()
     four.kill(stolen)
     thief = Thief(four, stolen, tmp_path / "stolen")
     sealed = thief.seed
-    host_key = serialization.load_ssh_private_key(next(
-        key for line, key in split_keys(unseal(thief.key, HOST_KEY, bytes.fromhex(sealed.sealed_host_key))).items()
-        if line.startswith("ssh-ed25519")), None)
+    host_key = serialization.load_ssh_private_key(
+        next(
+            key
+            for line, key in split_keys(unseal(thief.key, HOST_KEY, bytes.fromhex(sealed.sealed_host_key))).items()
+            if line.startswith("ssh-ed25519")
+        ),
+        None,
+    )
     ca_key = serialization.load_pem_private_key(
-        unseal(thief.key, AUTHORITY_KEY, bytes.fromhex(sealed.sealed_ca_key)), None)
+        unseal(thief.key, AUTHORITY_KEY, bytes.fromhex(sealed.sealed_ca_key)), None
+    )
     assert isinstance(host_key, Ed25519PrivateKey) and isinstance(ca_key, EllipticCurvePrivateKey)
 
     # Until it is removed, what was stolen works: so the refusals below are for the removal.
@@ -206,10 +225,13 @@ def test_a_stolen_host_is_locked_out_and_no_plaintext_secret_is_on_disk(clusters
     token = (four.folder / "admin.token").read_bytes().strip()
     assert where(four.folder, token) == {"admin.token", *(f"{name}/admin.token" for name in stay)}
     for what, secret in {
-        "the SSH host key": host_key.private_bytes_raw(), "the CA's key": scalar(ca_key),
+        "the SSH host key": host_key.private_bytes_raw(),
+        "the CA's key": scalar(ca_key),
         "the old cluster key": thief.key,
-        "a user's password": password.encode(), "an admin token": admin_token.encode(),
-        "a join token": join_token.encode(), "a join token's secret": decode_token(join_token).secret,
+        "a user's password": password.encode(),
+        "an admin token": admin_token.encode(),
+        "a join token": join_token.encode(),
+        "a join token's secret": decode_token(join_token).secret,
         "a file's content": Path(__file__).read_bytes()[:200],
     }.items():
         assert where(four.folder, secret) == set(), what
@@ -227,8 +249,10 @@ def check_modes(folder: Path, members: dict[str, Path]) -> None:
     private = [folder / "dev.json", folder / "admin.token", folder / "demo.key"]
     for member in members.values():
         private += [member / "admin.token", member / "seed.json"]
-        listed = [*filter(Path.is_file, (member / "raft").rglob("*")),
-                  *(path for path in (member / "keys").iterdir() if path.suffix != ".crt")]
+        listed = [
+            *filter(Path.is_file, (member / "raft").rglob("*")),
+            *(path for path in (member / "keys").iterdir() if path.suffix != ".crt"),
+        ]
         for path, status in read_existing(listed, Path.stat):
             assert stat.S_IMODE(status.st_mode) == 0o600, path
     for path in private:

@@ -28,10 +28,13 @@ from tests.support.cluster.templates import ForkedCluster
 BANNER = b"SSH-2.0-client\r\n"
 LIMIT_S = 4
 HEADER = b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n"
-HEADERS = {"203.0.113.9:4711": HEADER, "[2001:db8::9]:4712": b"PROXY TCP6 2001:db8::9 2001:db8::1 4712 22\r\n",
-           "203.0.113.9:4713": V2_SIGNATURE + bytes.fromhex("2111000c cb007109 0a000001 1269 0016"),
-           "[2001:db8::9]:4714": V2_SIGNATURE + bytes.fromhex(
-               "21210024 20010db8000000000000000000000009 20010db8000000000000000000000001 126a 0016")}
+HEADERS = {
+    "203.0.113.9:4711": HEADER,
+    "[2001:db8::9]:4712": b"PROXY TCP6 2001:db8::9 2001:db8::1 4712 22\r\n",
+    "203.0.113.9:4713": V2_SIGNATURE + bytes.fromhex("2111000c cb007109 0a000001 1269 0016"),
+    "[2001:db8::9]:4714": V2_SIGNATURE
+    + bytes.fromhex("21210024 20010db8000000000000000000000009 20010db8000000000000000000000001 126a 0016"),
+}
 """The client's address that a header tells, both versions of PROXY: the header."""
 SAYS_HEADER = """
 import array, socket, sys
@@ -52,8 +55,11 @@ def test_a_ban_applies_on_every_node_immediately_and_ends_live_sessions(cluster:
     session = cluster.sftp_process(two)
     try:
         wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
-        done = json.loads(cluster.run("ban", "add", "127.0.0.0/8", "--ttl", "1h", "--reason", "test", "--force", "-o",
-                                      "json", node=three).stdout)
+        done = json.loads(
+            cluster.run(
+                "ban", "add", "127.0.0.0/8", "--ttl", "1h", "--reason", "test", "--force", "-o", "json", node=three
+            ).stdout
+        )
         assert done["network"] == "127.0.0.0/8" and len(done["sessions"]) == 1
         cluster.settle()
         assert [greeting(cluster, name) for name in cluster.names] == [b""] * 3
@@ -92,8 +98,14 @@ def test_audit_records_and_bans_use_the_address_in_a_trusted_proxy_header(cluste
         host, port = cluster.node(through)["sftp"].rsplit(":", 1)
         for address, header in HEADERS.items():
             before = len(cluster.audit("--kind", "login"))
-            cluster.sftp(through, "ls\n", "-o", "ProxyUseFdpass=yes", "-o",
-                         f"ProxyCommand={sys.executable} {says_header} {host} {port} {header.hex()}")
+            cluster.sftp(
+                through,
+                "ls\n",
+                "-o",
+                "ProxyUseFdpass=yes",
+                "-o",
+                f"ProxyCommand={sys.executable} {says_header} {host} {port} {header.hex()}",
+            )
             (login,) = cluster.audit("--kind", "login")[before:]
             assert (login["address"], login["member"], login["user"]) == (address, one, "demo"), through
 
@@ -148,8 +160,9 @@ def begins_key_exchange(connection: socket.socket) -> None:
     connection.sendall(offer[: 4 + int.from_bytes(offer[:4], "big")])
 
 
-def closed_after_s(cluster: Cluster, name: str, talk: Callable[[socket.socket], None], first: bytes = b"",
-                   held_back_s: float = 0) -> float:
+def closed_after_s(
+    cluster: Cluster, name: str, talk: Callable[[socket.socket], None], first: bytes = b"", held_back_s: float = 0
+) -> float:
     """How long the node lets a client be that never logs in. `first` is sent after `held_back_s` without an answer."""
     host, port = cluster.node(name)["sftp"].rsplit(":", 1)
     begun = time.monotonic()
@@ -194,8 +207,7 @@ def test_the_login_timeout_disconnects_direct_and_relayed_clients(cluster: Forke
         cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
         cluster.settle()
         with ThreadPoolExecutor(2) as pool:
-            late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2),
-                                 (one, two)))
+            late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2), (one, two)))
         for name, took_s in zip((one, two), late, strict=True):
             assert_cut_at_the_limit(took_s, f"a client of {name} with a late header")
         assert session.poll() is None
@@ -211,11 +223,21 @@ def test_many_concurrent_and_consecutive_logins_from_one_address_are_admitted(cl
     cluster.unpin()
     before = cluster.status()["commit_index"]
     one = cluster.names[0]  # its door counts them all, wherever they are served
-    processes = [subprocess.Popen(cluster.sftp_command(one, "-o", "ConnectTimeout=60"), stdin=subprocess.PIPE,
-                                  stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) for _ in range(50)]
+    processes = [
+        subprocess.Popen(
+            cluster.sftp_command(one, "-o", "ConnectTimeout=60"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+        )
+        for _ in range(50)
+    ]
     try:
-        wait_for("fifty sessions at once",
-                 lambda: len(json.loads(cluster.run("sessions", "list", "-o", "json").stdout)) == 50, 60)
+        wait_for(
+            "fifty sessions at once",
+            lambda: len(json.loads(cluster.run("sessions", "list", "-o", "json").stdout)) == 50,
+            60,
+        )
         ends = [process.communicate(b"ls\n", 60) for process in processes]
         assert [process.returncode for process in processes] == [0] * 50, {stderr for _, stderr in ends}
     finally:
@@ -227,8 +249,14 @@ def test_many_concurrent_and_consecutive_logins_from_one_address_are_admitted(cl
     async def log_in_and_out() -> None:
         for _ in range(in_a_row):
             async with asyncssh.connect(
-                    host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]], config=None,
-                    known_hosts=cluster.about["known_hosts"], agent_path=None) as connection:
+                host,
+                int(port),
+                username="demo",
+                client_keys=[cluster.about["users"][0]["key"]],
+                config=None,
+                known_hosts=cluster.about["known_hosts"],
+                agent_path=None,
+            ) as connection:
                 async with connection.start_sftp_client() as sftp:
                     await sftp.listdir(".")
 

@@ -22,8 +22,13 @@ from tests.support.cluster.harness import wait_for
 from tests.support.ftp.client import connect
 
 FAST = {"wire.gateway.HEARTBEAT_S": 0.2, "gateway.main.CLOSE_AFTER_S": 0.5}
-pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "wire.gateway.HEARTBEAT_S": 0.2,
-                                  "features.gateways.link.LONGEST_PAUSE_S": 0.2})
+pytestmark = pytest.mark.timings(
+    {
+        "features.rules.scheduler.LOOK_EVERY_S": 0.2,
+        "wire.gateway.HEARTBEAT_S": 0.2,
+        "features.gateways.link.LONGEST_PAUSE_S": 0.2,
+    }
+)
 BIG = os.urandom(2_500_000)
 
 
@@ -70,8 +75,9 @@ def test_each_protocol_works_and_is_audited_with_the_address_of_its_client(clust
     assert curl(dmz.front, "n1", "/by-sftp") == https.curl(dmz.front, "/files/by-ftps").stdout == BIG
     with connect(dmz.implicit_port, cluster.ca, *demo_login(cluster), is_implicit=True) as ftp:
         assert ftp.get("RETR by-https") == BIG
-    assert {(record["protocol"], record["address"].rpartition(":")[0]) for record in cluster.audit("--kind", "login")
-            } >= {("sftp", "127.0.0.11"), ("https", "127.0.0.12"), ("ftps", "127.0.0.13")}
+    assert {
+        (record["protocol"], record["address"].rpartition(":")[0]) for record in cluster.audit("--kind", "login")
+    } >= {("sftp", "127.0.0.11"), ("https", "127.0.0.12"), ("ftps", "127.0.0.13")}
     assert [path.name for path in dmz.data_dir.iterdir()] == ["gateway.json"]
     wait_for("the status", lambda: dmz.state()["state"] == "connected")
 
@@ -84,8 +90,9 @@ def test_bans_and_allowed_networks_apply_to_the_address_of_the_client(cluster, d
         wait_for("the end of the session", lambda: not sessions(cluster, "127.0.0.21"))
         assert greeting(dmz.sftp_port, "127.0.0.21", stack) == greeting(dmz.ftp_port, "127.0.0.21", stack) == b""
         assert greeting(dmz.sftp_port, "127.0.0.22", stack).startswith(b"SSH-2.0")
-    cluster.run("user", "add", "local", "--key", cluster.about["users"][0]["key"] + ".pub",
-                "--networks", "127.0.0.1/32")
+    cluster.run(
+        "user", "add", "local", "--key", cluster.about["users"][0]["key"] + ".pub", "--networks", "127.0.0.1/32"
+    )
     assert dmz.front.sftp("n1", "ls", "-o", "BindAddress=127.0.0.22", user="local", check=False).returncode
     dmz.front.sftp("n1", "ls", user="local")
 
@@ -99,18 +106,26 @@ def test_a_download_that_the_client_has_not_received_is_not_complete(cluster, dm
             cut.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # so that the gateway holds most of the file
             cut.bind(("127.0.0.14", 0))
             cut.connect((HOST, dmz.https_port))
-            cut.sendall(f"GET /files/out/https-cut HTTP/1.1\r\nHost: {HOST}\r\n"
-                        f"Authorization: Basic {basic}\r\n\r\n".encode())
+            cut.sendall(
+                f"GET /files/out/https-cut HTTP/1.1\r\nHost: {HOST}\r\nAuthorization: Basic {basic}\r\n\r\n".encode()
+            )
             assert cut.recv(12) == b"HTTP/1.1 200"
             cut.shutdown(socket.SHUT_WR)
             web.get("/files/out/").raise_for_status()  # the gateway has seen the FIN by now
         with ftplib_client(dmz.front, "n1") as ftp:
             with ftp.transfercmd("RETR out/ftps-cut") as data:
                 assert data.recv(1) and ftp.reply().startswith("226")
-            wait_for("both ends", lambda: sorted(
-                (record["path"], record["outcome"]) for record in cluster.audit("--kind", "read_end")
-                if record["path"].startswith("/out/")
-            ) == [("/out/ftps-cut", "connection lost"), ("/out/https-cut", "connection lost")])
+            wait_for(
+                "both ends",
+                lambda: (
+                    sorted(
+                        (record["path"], record["outcome"])
+                        for record in cluster.audit("--kind", "read_end")
+                        if record["path"].startswith("/out/")
+                    )
+                    == [("/out/ftps-cut", "connection lost"), ("/out/https-cut", "connection lost")]
+                ),
+            )
             curl(dmz.front, "n1", "/out/ftps-whole")
             https.curl(dmz.front, "/files/out/https-whole")
             wait_for("the rule", lambda: sorted(ftp.nlst("out")) == ["out/ftps-cut", "out/https-cut"])
@@ -197,8 +212,9 @@ def test_new_clients_avoid_a_hung_member_and_its_clients_are_disconnected(cluste
     timings = FAST | {"wire.gateway.LOST_S": 0.1, "gateway.clients.FIRST_WORD_S": 1.0}
     with gateway(cluster, "last", timings=timings) as last, ExitStack() as stack:
         held = stack.enter_context(ftplib_client(last.front, "n1"))
-        (member,) = {row["member"] for row in sessions(cluster, HOST)
-                     if row["address"] == f"{HOST}:{held.sock.getsockname()[1]}"}
+        (member,) = {
+            row["member"] for row in sessions(cluster, HOST) if row["address"] == f"{HOST}:{held.sock.getsockname()[1]}"
+        }
         os.kill(cluster.pid(member), signal.SIGSTOP)
         stack.callback(cluster.kill, member)
         wait_for("a session on another member", lambda: not last.front.sftp("n1", "ls", check=False).returncode)

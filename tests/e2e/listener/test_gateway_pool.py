@@ -20,8 +20,12 @@ from tests.support.ftp.client import TIMEOUT_S, connect
 from tests.support.manual.fences import blocks
 
 FAST = {"wire.gateway.HEARTBEAT_S": 0.2}
-pytestmark = [pytest.mark.slow, pytest.mark.timings({**FAST, "features.gateways.link.LONGEST_PAUSE_S": 0.2,
-                                                     "features.rules.scheduler.LOOK_EVERY_S": 0.2})]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timings(
+        {**FAST, "features.gateways.link.LONGEST_PAUSE_S": 0.2, "features.rules.scheduler.LOOK_EVERY_S": 0.2}
+    ),
+]
 LISTEN = ("127.0.78.1", "127.0.78.2")
 TRUSTED, UNTRUSTED = "127.0.78.8", "127.0.78.9"
 PORTS = 80
@@ -56,8 +60,9 @@ def pool(cluster, passive):
         for number, listen in enumerate(LISTEN, 1):
             gateways.append(gateway := Gateway(cluster, f"dmz{number}", FAST))
             stack.callback(gateway.kill)
-            gateway.start("--listen", listen, "--member-listen", HOST, "--ftp-passive-ports", passive,
-                          "--ftp-advertise", HOST)
+            gateway.start(
+                "--listen", listen, "--member-listen", HOST, "--ftp-passive-ports", passive, "--ftp-advertise", HOST
+            )
         assert "gateway set dmz1 --pool public and" in cluster.run("doctor", check=False).stdout.decode()
         with session(cluster, gateways) as ftp:
             assert ftp.codes("EPSV", "EPSV", "EPSV") == [229] * 3
@@ -73,12 +78,19 @@ def balancer(cluster, pool, passive, *, sends_header):
     """Runs the manual's configuration. Yields the cluster as clients see it, and the port for implicit TLS."""
     (config,) = [block.text for block in blocks("docs/operations/gateway.md") if "listen ftp-data" in block.text]
     explicit, implicit = free_ports(2)
-    changes = {"203.0.113.7:21": f"{HOST}:{explicit}", "203.0.113.7:990": f"{HOST}:{implicit}",
-               "203.0.113.7:61000-61999": f"{HOST}:{passive}", "maxconn 10000": "maxconn 100",
-               "mode tcp": f"mode tcp\n    source {TRUSTED if sends_header else UNTRUSTED}"}
+    changes = {
+        "203.0.113.7:21": f"{HOST}:{explicit}",
+        "203.0.113.7:990": f"{HOST}:{implicit}",
+        "203.0.113.7:61000-61999": f"{HOST}:{passive}",
+        "maxconn 10000": "maxconn 100",
+        "mode tcp": f"mode tcp\n    source {TRUSTED if sends_header else UNTRUSTED}",
+    }
     for address, listen, gateway in zip(("192.0.2.11", "192.0.2.12"), LISTEN, pool, strict=True):
-        changes |= {f"{address}:21": f"{listen}:{gateway.ftp_port}",
-                    f"{address}:990": f"{listen}:{gateway.implicit_port}", address: listen}
+        changes |= {
+            f"{address}:21": f"{listen}:{gateway.ftp_port}",
+            f"{address}:990": f"{listen}:{gateway.implicit_port}",
+            address: listen,
+        }
     if not sends_header:  # the simplest load balancer does not try another gateway either
         changes |= {"default-server send-proxy-v2": "", "option redispatch 1": "retries 0"}
     for old, new in changes.items():
@@ -140,8 +152,9 @@ def test_members_name_the_ports_of_the_gateways(cluster, pool, passive):
     assert "dmz1 forwards to dmz2" in doctor and "lead to this node" not in doctor
 
 
-@pytest.mark.parametrize("order", ["connect handshake command", "connect command handshake",
-                                   "command connect handshake"])
+@pytest.mark.parametrize(
+    "order", ["connect handshake command", "connect command handshake", "command connect handshake"]
+)
 def test_a_forwarded_download_is_complete_only_if_the_client_has_received_it(cluster, pool, order):
     name = order.replace(" ", "-")
     with session(cluster, pool) as ftp:
@@ -160,8 +173,13 @@ def test_a_forwarded_download_is_complete_only_if_the_client_has_received_it(clu
             assert data.recv(1) == CONTENT[:1] and ftp.reply().startswith("226")
             data.shutdown(socket.SHUT_WR)
             assert ftp.get("RETR file") == CONTENT  # the gateways have seen the FIN by now
-        wait_for("the cut download", lambda: [record["outcome"] for record in cluster.audit("--kind", "read_end")
-                                              if record["path"] == f"/{name}"] == ["connection lost"])
+        wait_for(
+            "the cut download",
+            lambda: (
+                [record["outcome"] for record in cluster.audit("--kind", "read_end") if record["path"] == f"/{name}"]
+                == ["connection lost"]
+            ),
+        )
         assert ftp.get(f"RETR {name}") == CONTENT[:50_000]
         wait_for("the rule", lambda: name not in ftp.nlst())
 

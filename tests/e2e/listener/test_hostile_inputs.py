@@ -29,6 +29,5 @@ def test_hostile_inputs_on_every_port_leave_nothing_behind(one: Cluster) -> None
     assert siege.sent.total() > INPUTS * 0.9 and siege.sent.keys() == SHARES.keys()
     assert siege.cut["session"] + siege.unanswered["session"] < siege.sent["session"] // 100, "hardly any was heard"
     assert not grown(before, after)
-    log = one.folder.with_suffix(".log").read_text() + "".join(
-        file.read_text() for file in one.folder.glob("*.log"))
+    log = one.folder.with_suffix(".log").read_text() + "".join(file.read_text() for file in one.folder.glob("*.log"))
     assert "Traceback" not in log, log[log.index("Traceback") - 500 :][:3000]

@@ -56,9 +56,18 @@ async def besiege(port: int, address: str, number: int) -> None:
     """One connection, stalled somewhere on its way; returns when the server ends it."""
     try:
         if number % 4 == 0:
-            await asyncssh.connect("127.0.0.1", port, local_addr=(address, 0), username="demo", client_keys=None,
-                                   known_hosts=None, config=None, agent_path=None, client_factory=Stalls,
-                                   login_timeout=0)
+            await asyncssh.connect(
+                "127.0.0.1",
+                port,
+                local_addr=(address, 0),
+                username="demo",
+                client_keys=None,
+                known_hosts=None,
+                config=None,
+                agent_path=None,
+                client_factory=Stalls,
+                login_timeout=0,
+            )
             raise AssertionError("it was let in")
         reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(address, 0))
         try:
@@ -88,8 +97,11 @@ async def besieged(cluster: Cluster, addresses: list[str]) -> AsyncIterator[list
 
 
 @pytest.mark.timed
-@pytest.mark.parametrize("addresses", [["127.0.0.2"], [f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)]],
-                         ids=["one address", "300 addresses"])
+@pytest.mark.parametrize(
+    "addresses",
+    [["127.0.0.2"], [f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)]],
+    ids=["one address", "300 addresses"],
+)
 def test_300_unauthenticated_connections_block_no_login_and_time_out(lone: Cluster, addresses: list[str]) -> None:
     for key, value in (("limit_s", str(LIMIT_S)), ("rate_per_address", "30"), ("max_startups", "100:30:300")):
         lone.run("config", "set", f"login.{key}", value)
@@ -106,6 +118,7 @@ def test_300_unauthenticated_connections_block_no_login_and_time_out(lone: Clust
             assert not left, f"{len(left)} are still connected"
             # At its rate, the last connection of a single address waits for 8 s, which does not count.
             tiers.assert_within(time.monotonic() - begun, LIMIT_S + 11, "the end of the last besieger")
+
     asyncio.run(main())
 
 
@@ -135,8 +148,13 @@ def test_a_node_out_of_file_descriptors_refuses_clients_with_a_reason_and_recove
         assert any(b"too many connections" in word for word in words), words
         assert all(word.startswith(b"SSH-2.0-") or b"too many" in word for word in words), words
         talkative = [word for word in lone.sftp_command("n1") if word != "-q"]
-        wait_for("OpenSSH to say why", lambda: b"too many connections" in subprocess.run(
-            talkative, input=b"pwd\n", capture_output=True, timeout=60).stderr)
+        wait_for(
+            "OpenSSH to say why",
+            lambda: (
+                b"too many connections"
+                in subprocess.run(talkative, input=b"pwd\n", capture_output=True, timeout=60).stderr
+            ),
+        )
         lone.run("user", "add", "made-meanwhile")
         spent, begun = {pid: cpu_s(pid) for pid in pids}, time.monotonic()
         wait_for("two seconds", lambda: time.monotonic() > begun + 2)

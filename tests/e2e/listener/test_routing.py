@@ -26,8 +26,12 @@ def test_new_sessions_avoid_a_saturated_member(tmp_path):
         client.stdin.flush()
 
     def is_known_as_saturated():
-        return all(member["score"] > 16 for name in cluster.names for member in cluster.status(name)["members"]
-                   if member["name"] == "n2")
+        return all(
+            member["score"] > 16
+            for name in cluster.names
+            for member in cluster.status(name)["members"]
+            if member["name"] == "n2"
+        )
 
     with ExitStack() as stack:
         cluster = stack.enter_context(servers.dev_cluster(tmp_path / "c", 3, workers=1))

@@ -39,18 +39,37 @@ class Partners:
         self._key = asyncssh.read_private_key(cluster.about["users"][0]["key"])
 
     def route(self, port: str, number: int) -> dict:
-        return {"host": HOST, "port": int(self._node[port].rpartition(":")[2]),
-                "local_addr": (f"127.1.{number // 250}.{number % 250 + 1}", 0)}
+        return {
+            "host": HOST,
+            "port": int(self._node[port].rpartition(":")[2]),
+            "local_addr": (f"127.1.{number // 250}.{number % 250 + 1}", 0),
+        }
 
     async def ssh(self, number: int) -> asyncssh.SSHClientConnection:
         return await asyncssh.connect(
-            **self.route("sftp", number), username="demo", client_keys=[self._key], known_hosts=None, config=None,
-            agent_path=None, gss_host=None, x509_trusted_certs=None, kex_algs=["curve25519-sha256"])
+            **self.route("sftp", number),
+            username="demo",
+            client_keys=[self._key],
+            known_hosts=None,
+            config=None,
+            agent_path=None,
+            gss_host=None,
+            x509_trusted_certs=None,
+            kex_algs=["curve25519-sha256"],
+        )
 
     async def password(self, number: int, method: str = "password") -> bool:
         async with asyncssh.connect(
-                **self.route("sftp", number), username=self._login[0], password=self._login[1], preferred_auth=method,
-                client_keys=None, known_hosts=None, config=None, gss_host=None, x509_trusted_certs=None):
+            **self.route("sftp", number),
+            username=self._login[0],
+            password=self._login[1],
+            preferred_auth=method,
+            client_keys=None,
+            known_hosts=None,
+            config=None,
+            gss_host=None,
+            x509_trusted_certs=None,
+        ):
             return True
 
     async def sftp(self, number: int) -> bool:
@@ -106,6 +125,7 @@ async def running_upload(cluster: Cluster, partners: Partners) -> AsyncIterator[
 
 def test_a_busy_worker_survives_many_simultaneous_requests_to_drop_connections(lone: Cluster) -> None:
     """Each newcomer displaces an idle connection. The worker is paused, so that these orders reach it together."""
+
     async def main() -> None:
         async with running_upload(lone, partners):
             opened = [await asyncio.open_connection(**partners.route("ftp", number)) for number in range(150)]
@@ -132,8 +152,13 @@ def test_a_busy_worker_survives_many_simultaneous_requests_to_drop_connections(l
 def test_a_burst_of_logins_on_all_protocols_is_served_during_an_upload(clusters, way: str) -> None:
     async def main(partners: Partners) -> None:
         async with running_upload(cluster, partners) as file:
-            rush = asyncio.gather(*(partners.is_served(protocol, number) for protocol in ("sftp", "ftps", "https")
-                                    for number in range(tiers.scaled(40, 500))))
+            rush = asyncio.gather(
+                *(
+                    partners.is_served(protocol, number)
+                    for protocol in ("sftp", "ftps", "https")
+                    for number in range(tiers.scaled(40, 500))
+                )
+            )
             while not (await asyncio.wait([rush], timeout=0.25))[0]:
                 await file.write(PIECE)
             assert all(rush.result())
@@ -164,8 +189,11 @@ def test_a_relayed_ftps_client_transfers_files_after_it_has_waited(cluster: Clus
         upload.result()
 
 
-@pytest.mark.timings(STEADY_GOSSIP, STEADY_LEADER, {"node.runtime.login_queue.HASH_THREADS": 0,
-                                                    "node.runtime.login_queue.MAX_WAITING_PASSWORDS": 1})
+@pytest.mark.timings(
+    STEADY_GOSSIP,
+    STEADY_LEADER,
+    {"node.runtime.login_queue.HASH_THREADS": 0, "node.runtime.login_queue.MAX_WAITING_PASSWORDS": 1},
+)
 def test_a_full_queue_says_try_again_and_a_client_that_leaves_frees_its_place(lone: Cluster) -> None:
     async def main(partners: Partners) -> None:
         for protocol in ("password", "ftps", "https"):

@@ -37,8 +37,15 @@ def grown(hosts: Hosts, listen: str, advertised: list[str]) -> list[Host]:
 
 async def _put_and_get(address: str, put: Host, get: Host, ports: dict[str, int], name: str) -> None:
     async def session(host: Host) -> asyncssh.SSHClientConnection:
-        return await asyncssh.connect(address, ports[host.name], username="ann", password=PASSWORD, known_hosts=None,
-                                      config=None, client_keys=None)
+        return await asyncssh.connect(
+            address,
+            ports[host.name],
+            username="ann",
+            password=PASSWORD,
+            known_hosts=None,
+            config=None,
+            client_keys=None,
+        )
 
     async with await session(put) as connection, connection.start_sftp_client() as sftp:
         async with sftp.open(name, "wb") as file:
@@ -51,13 +58,15 @@ async def _put_and_get(address: str, put: Host, get: Host, ports: dict[str, int]
 def works(hosts: Hosts, listen: str, advertised: list[str]) -> None:
     members = grown(hosts, listen, advertised)
     first, second, third = members
-    done = hosts.run("user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir),
-                     input=PASSWORD.encode())
+    done = hosts.run(
+        "user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir), input=PASSWORD.encode()
+    )
     assert done.returncode == 0, done.stderr
     hosts.settle(*members)
     rows = {row["name"]: row for row in hosts.members(first)}
-    ports = {name: int(row["sftp"].rpartition(":")[2]) if "sftp" in row else row["sftp_port"]
-             for name, row in rows.items()}
+    ports = {
+        name: int(row["sftp"].rpartition(":")[2]) if "sftp" in row else row["sftp_port"] for name, row in rows.items()
+    }
     asyncio.run(_put_and_get(listen, second, third, ports, "one"))
     # A drained member sends its clients on to the others: relayed over the advertised addresses.
     assert hosts.run("member", "drain", "h3", "--data-dir", str(first.data_dir)).returncode == 0

@@ -21,9 +21,17 @@ async def serving_members(cluster, at, count):
     host, port = cluster.node(at)["sftp"].rsplit(":", 1)
     async with AsyncExitStack() as stack:
         for _ in range(count):
-            await stack.enter_async_context(asyncssh.connect(
-                host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]],
-                known_hosts=cluster.about["known_hosts"], config=None, agent_path=None))
+            await stack.enter_async_context(
+                asyncssh.connect(
+                    host,
+                    int(port),
+                    username="demo",
+                    client_keys=[cluster.about["users"][0]["key"]],
+                    known_hosts=cluster.about["known_hosts"],
+                    config=None,
+                    agent_path=None,
+                )
+            )
         return {one["member"] for one in Client(str(cluster.folder / at), None).get("/api/v1/sessions")["sessions"]}
 
 

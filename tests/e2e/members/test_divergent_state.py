@@ -58,8 +58,9 @@ def change_a_row(cluster: Cluster, name: str) -> Path:
 
 
 @pytest.mark.timings(IDLE)
-def test_the_idle_leader_replaces_a_wrong_state_and_fetches_the_chunks_that_it_lacks(clusters: Clusters,
-                                                                                     tmp_path: Path) -> None:
+def test_the_idle_leader_replaces_a_wrong_state_and_fetches_the_chunks_that_it_lacks(
+    clusters: Clusters, tmp_path: Path
+) -> None:
     cluster = clusters()
     odd = cluster.leader()
     (tmp_path / "data").write_bytes(bytes(range(256)) * 1000)
@@ -72,8 +73,13 @@ def test_the_idle_leader_replaces_a_wrong_state_and_fetches_the_chunks_that_it_l
     cluster.wait_ready()
     assert "invoice" in cluster.sftp(odd, "ls -1\n").stdout.decode().split()
     for name in cluster.names:
-        wait_for("the report", lambda name=name: (status := cluster.status(name))["verdict"] == "ok"
-                 and "replaced-states" in [entry["kind"] for entry in status["attention"]])
+        wait_for(
+            "the report",
+            lambda name=name: (
+                (status := cluster.status(name))["verdict"] == "ok"
+                and "replaced-states" in [entry["kind"] for entry in status["attention"]]
+            ),
+        )
         assert log_of(cluster, name).count("replaces its state") == (name == odd)
     cluster.run("check", "sync")
     with closing(sqlite3.connect(folder / "diverged/state.db")) as kept:

@@ -97,6 +97,7 @@ def test_a_cluster_shrinks_from_five_members_to_two_under_load(five: ForkedClust
     assert five.status(stays[1])["can_lose"]["members"] == 0
     five.sftp(stays[1], f"get kept {tmp_path}/back")
     assert (tmp_path / "back").read_bytes() == Path(__file__).read_bytes()
+
     # What the removed ones knew is of no use: all that is left has one new cluster key, and the old ones are erased.
     def keys(*names: str) -> list[str]:
         return [key for name in names for key in KeyRing.load(five.folder / name / "keys" / "cluster.key").names()]
@@ -133,8 +134,10 @@ def test_commands_drain_a_member_change_its_mode_and_weight_and_transfer_leaders
     cluster.run("member", "set-weight", third, "250")
     cluster.settle()
     assert [("standby", 250)] == [
-        (m["mode"], m["weight"]) for m in json.loads(cluster.run("member", "list", "-o", "json", node=other).stdout)
-        if m["name"] == third]
+        (m["mode"], m["weight"])
+        for m in json.loads(cluster.run("member", "list", "-o", "json", node=other).stdout)
+        if m["name"] == third
+    ]
     refused = cluster.run("member", "remove", "nobody", "--force", check=False)
     assert refused.returncode == 1 and b"there is no member" in refused.stderr
 

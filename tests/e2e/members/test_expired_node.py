@@ -38,8 +38,12 @@ def test_logins_succeed_right_after_the_node_returns(cluster: Cluster, outage: s
             cluster.restart(name)
             wait_for("the SFTP port", lambda: is_listening(cluster.node(name)["sftp"]))
         # These wait in the backlog of the paused node, and reach it before it learns that it has expired.
-        clients = [subprocess.Popen(cluster.sftp_command(name), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                                    stderr=subprocess.PIPE) for _ in range(3)]
+        clients = [
+            subprocess.Popen(
+                cluster.sftp_command(name), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+            )
+            for _ in range(3)
+        ]
         processes += clients
         if outage == "pause":
             os.kill(pid, signal.SIGCONT)

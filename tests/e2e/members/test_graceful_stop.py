@@ -34,6 +34,7 @@ def connected(cluster, name):
 
 def stop(cluster, name):
     """SIGTERM; returns its pid once its port is closed."""
+
     def is_closed():
         with socket.socket() as probe:
             return probe.connect_ex(address(cluster, name)) != 0
@@ -62,8 +63,13 @@ def test_drain_and_stop_wait_for_a_relayed_upload(cluster):
         api(cluster, "n1").get("/servingz")
     with connected(cluster, "n1") as transport, log_in(cluster, transport).open("relayed", "w") as file:
         file.write(b"before ")
-        wait_for("it to tell of the relay", lambda: b"1 relayed connection" in cluster.run(
-            "member", "drain", "n1", "--wait", "--timeout=0", node="n2", check=False).stderr)
+        wait_for(
+            "it to tell of the relay",
+            lambda: (
+                b"1 relayed connection"
+                in cluster.run("member", "drain", "n1", "--wait", "--timeout=0", node="n2", check=False).stderr
+            ),
+        )
         pid = stop(cluster, "n1")
         file.write(b"after")
     wait_for("its end", lambda: not process_is_alive(pid))
@@ -93,8 +99,13 @@ def test_standbys_serve_while_the_active_member_stops_and_a_second_signal_forces
         with connected(cluster, "n2") as other:
             log_in(cluster, other)
             assert newest_session(cluster, "n2") != "n1"
-        wait_for("status to say why", lambda: b"n2, n3 (standby, but no active member can serve); not to n1 (stopping)"
-                 in cluster.run("status", node="n2").stdout)
+        wait_for(
+            "status to say why",
+            lambda: (
+                b"n2, n3 (standby, but no active member can serve); not to n1 (stopping)"
+                in cluster.run("status", node="n2").stdout
+            ),
+        )
         held.write(b"x")
         os.kill(pid, signal.SIGTERM)
         wait_for("its end", lambda: not process_is_alive(pid))
@@ -111,8 +122,16 @@ def test_every_drill_injects_a_real_fault_and_passes(cluster, tmp_path):
     drills = []
     for kinds in (["rolling-restart"], ["disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
         term = cluster.status()["term"]
-        done = cluster.run("drill", *kinds, "--seconds=3", "--max-gap=30", f"--report-dir={tmp_path}", "-ojson",
-                           "--rate=1", check=False)
+        done = cluster.run(
+            "drill",
+            *kinds,
+            "--seconds=3",
+            "--max-gap=30",
+            f"--report-dir={tmp_path}",
+            "-ojson",
+            "--rate=1",
+            check=False,
+        )
         assert done.returncode == 0, (done.stdout, done.stderr)
         drills += json.loads(done.stdout)["drills"]
     assert cluster.status()["term"] >= term + 3, "each time the leader was hit"

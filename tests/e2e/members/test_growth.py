@@ -32,8 +32,9 @@ def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_wri
     first = hosts.init("h1", "--name", "h1")
     hosts.start(first)
     hosts.wait_ready(first)
-    added = hosts.run("user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir),
-                      input=PASSWORD.encode())
+    added = hosts.run(
+        "user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir), input=PASSWORD.encode()
+    )
     assert added.returncode == 0, added.stderr.decode()
     port = hosts.json(first, "member", "list")[0]["sftp_port"]
     gaps: dict[str, float] = {}

@@ -13,8 +13,9 @@ from raftmft.node.host.datadir import DataDir
 from tests.support.cluster.hosts import Hosts, port_options, refused, small_disk, snapshot, taken_port
 
 
-@pytest.mark.parametrize(("advertise", "name"), [
-    ("127.0.0.1", "127.0.0.1"), ("::1", "ip6---1"), ("localhost", "localhost")])
+@pytest.mark.parametrize(
+    ("advertise", "name"), [("127.0.0.1", "127.0.0.1"), ("::1", "ip6---1"), ("localhost", "localhost")]
+)
 def test_a_cluster_of_one_serves(hosts: Hosts, advertise: str, name: str) -> None:
     if advertise == "::1":
         try:
@@ -39,11 +40,19 @@ def test_a_second_init_changes_nothing(hosts: Hosts) -> None:
     hosts.wait_ready(host)
 
 
-@pytest.mark.parametrize(("options", "text"), [
-    (["--advertise", "0.0.0.0"], "own address"), (["--advertise", "10.0.0.1:7400"], "without a port"),
-    (["--name", "a/b"], "--name"), (["--name", ""], "--name"), (["--cluster-name", "a\nb"], "--cluster-name"),
-    (["--sftp-port", "7001", "--peer-port", "7001"], "choose different ports"),
-    (["--listen", "192.0.2.1"], "192.0.2.1"), (["--listen", "no such"], "no such")])
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        (["--advertise", "0.0.0.0"], "own address"),
+        (["--advertise", "10.0.0.1:7400"], "without a port"),
+        (["--name", "a/b"], "--name"),
+        (["--name", ""], "--name"),
+        (["--cluster-name", "a\nb"], "--cluster-name"),
+        (["--sftp-port", "7001", "--peer-port", "7001"], "choose different ports"),
+        (["--listen", "192.0.2.1"], "192.0.2.1"),
+        (["--listen", "no such"], "no such"),
+    ],
+)
 def test_bad_options_get_a_one_line_error(hosts: Hosts, options: list[str], text: str) -> None:
     line = refused(hosts.run_init("d1", *port_options(), *options))
     assert text in line and not (hosts.folder / "d1").exists()

@@ -45,8 +45,14 @@ class Ipv6Host(Host):
             Path("/proc/sys/net/ipv6/bindv6only").write_text("1")
 
     def _popen(self, command: str, **streams: object) -> subprocess.Popen[bytes]:
-        return forked.popen([*forked.RAFTMFT, *shlex.split(command)], prelude=self.prelude, env=self.env,
-                            cwd=self.folder, start_new_session=True, **streams)
+        return forked.popen(
+            [*forked.RAFTMFT, *shlex.split(command)],
+            prelude=self.prelude,
+            env=self.env,
+            cwd=self.folder,
+            start_new_session=True,
+            **streams,
+        )
 
     def raftmft(self, command: str, input: str = "", codes: tuple[int, ...] = (0,)) -> str:
         with self._popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
@@ -116,8 +122,9 @@ def test_a_backup_process_runs_in_the_namespaces_of_its_node(network: dict[str, 
     assert not list(target.iterdir())
 
 
-def test_a_dual_stack_host_listens_on_ipv6_only_if_its_name_needs_that(network: dict[str, Ipv6Host],
-                                                                       tmp_path: Path) -> None:
+def test_a_dual_stack_host_listens_on_ipv6_only_if_its_name_needs_that(
+    network: dict[str, Ipv6Host], tmp_path: Path
+) -> None:
     (tmp_path / "hosts").write_text("2001:db8::1 a.test\n127.0.1.1 a.test\n2001:db8::2 b.test\n192.0.2.2 b.test\n")
     for name, address, listen in (("a", "192.0.2.1", "::"), ("b", "192.0.2.2", "0.0.0.0")):
         network[name].ip(f"address add {address}/24 dev eth0")
@@ -127,11 +134,18 @@ def test_a_dual_stack_host_listens_on_ipv6_only_if_its_name_needs_that(network: 
 
 def test_containers_form_a_cluster_and_answer_the_charts_probes(network: dict[str, Ipv6Host], tmp_path: Path) -> None:
     pods = {name: network[name] for name in NAMES[4:]}
-    (tmp_path / "hosts").write_text("".join(f"{pod.address} {name}.pods.test pods.test\n"
-                                            for name, pod in pods.items()))
+    (tmp_path / "hosts").write_text(
+        "".join(f"{pod.address} {name}.pods.test pods.test\n" for name, pod in pods.items())
+    )
     for name, pod in pods.items():
-        pod.env |= {"RAFTMFT_PEERS": "pods.test", "RAFTMFT_JOIN_SECRET": "s" * 32, "RAFTMFT_FOUNDERS": "2",
-                    "RAFTMFT_SET_NAME": name, "RAFTMFT_SET_WORKERS": "1", "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0"}
+        pod.env |= {
+            "RAFTMFT_PEERS": "pods.test",
+            "RAFTMFT_JOIN_SECRET": "s" * 32,
+            "RAFTMFT_FOUNDERS": "2",
+            "RAFTMFT_SET_NAME": name,
+            "RAFTMFT_SET_WORKERS": "1",
+            "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0",
+        }
         pod.serve(f"node --auto --data-dir {name}")
     for pod in pods.values():
         pod.wait_ready()

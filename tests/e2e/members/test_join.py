@@ -156,8 +156,9 @@ def test_too_few_open_files_are_reported(hosts: Hosts, token: str) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to mount a small disk")
 @pytest.mark.parametrize(("options", "text"), [("size=64k", "No space left"), ("size=16m,ro", "Read-only")])
-def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(hosts: Hosts, token: str, options: str,
-                                                                 text: str) -> None:
+def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(
+    hosts: Hosts, token: str, options: str, text: str
+) -> None:
     with small_disk(hosts.folder / f"disk-{text.split()[0]}", options) as disk:
         assert text in refused(hosts.run_join(f"{disk.name}/c", token))
         assert list(disk.iterdir()) == []
@@ -174,8 +175,18 @@ def test_a_join_with_a_wrong_clock_reports_the_clock_difference(hosts: Hosts, to
 
 def test_the_admitting_member_also_checks_the_clock_of_the_joining_host(hosts: Hosts, token: str) -> None:
     def ask(shift_s: int) -> None:
-        request = JoinRequest(decode_token(token).secret, FIRST, "127.0.0.1", 1, 2, 3, public_key_of(make_key()),
-                              (int(time.time()) + shift_s) * 1000, "1.0", CURRENT.newest)
+        request = JoinRequest(
+            decode_token(token).secret,
+            FIRST,
+            "127.0.0.1",
+            1,
+            2,
+            3,
+            public_key_of(make_key()),
+            (int(time.time()) + shift_s) * 1000,
+            "1.0",
+            CURRENT.newest,
+        )
         trio.run(ask_to_join, decode_token(token), lambda: request)
 
     with pytest.raises(RaftmftError, match="clock differs from that of this cluster"):

@@ -26,8 +26,9 @@ def test_leased_reads_are_linearizable_while_the_leader_fails(cluster, tmp_path)
 
     cluster.unpin()
     kinds = scaled(["partition"], ["partition", "pause", "kill-leader", "rolling-restart"])
-    done = cluster.run("drill", *kinds, "--seconds=2", "--max-gap=30", f"--report-dir={tmp_path}", "-ojson", "--rate=2",
-                       check=False)
+    done = cluster.run(
+        "drill", *kinds, "--seconds=2", "--max-gap=30", f"--report-dir={tmp_path}", "-ojson", "--rate=2", check=False
+    )
     assert done.returncode == 0, (done.stdout, done.stderr)
     assert all(drill["linearizable"] and drill["uploads"] for drill in json.loads(done.stdout)["drills"])
 

@@ -85,15 +85,27 @@ def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hos
     a, b, c = risen(hosts)
     dice, was = random.Random(seed()), {member_id(b)}
     for number in "12":  # backups are snapshots: b has made two then
-        backup = hosts.run("backup", "create", "--out", str(hosts.folder / f"{number}.backup"), "--data-dir",
-                           str(b.data_dir))
+        backup = hosts.run(
+            "backup", "create", "--out", str(hosts.folder / f"{number}.backup"), "--data-dir", str(b.data_dir)
+        )
         assert backup.returncode == 0, backup.stderr.decode()
         put(a, f"between-{number}", b"x")
     hosts.settle(a, b, c)
     from_spare = tiers.scaled(["keys/node.key"], ["seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key"])
     once_more = tiers.scaled([], ["raft/journal.*"])
-    for kind in ("raft/snapshot.*", ONLY_SNAPSHOT, "raft/journal.*", "state/state.db", "state/clean", "repair.mark",
-                 *from_spare, "keys/cluster.key", "keys/spare", "chunks/*.hint", *once_more):
+    for kind in (
+        "raft/snapshot.*",
+        ONLY_SNAPSHOT,
+        "raft/journal.*",
+        "state/state.db",
+        "state/clean",
+        "repair.mark",
+        *from_spare,
+        "keys/cluster.key",
+        "keys/spare",
+        "chunks/*.hint",
+        *once_more,
+    ):
         before = member_id(b)
         wait_for("the spare copy", (b.data_dir / "keys" / "spare").exists)
         hosts.end(b, signal.SIGKILL if kind.startswith("raft/snapshot") else signal.SIGTERM)
@@ -103,8 +115,16 @@ def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hos
         flip(max(b.data_dir.glob(kind), key=lambda file: (file.stat().st_size, file.name)), dice)
         began = time.monotonic()
         hosts.start(b)
-        status = hosts.run("status", "--wait", "ready", "--timeout", str(WITHIN_S), "--data-dir", str(b.data_dir),
-                           timeout_s=WITHIN_S + 30)
+        status = hosts.run(
+            "status",
+            "--wait",
+            "ready",
+            "--timeout",
+            str(WITHIN_S),
+            "--data-dir",
+            str(b.data_dir),
+            timeout_s=WITHIN_S + 30,
+        )
         assert status.returncode in (0, 3), (kind, b.log.read_text()[-3000:])
         print(f"{kind}: ready after {time.monotonic() - began:.1f} s")
         assert get(b, "before") == CONTENT and get(b, "meanwhile") == kind.encode(), kind

@@ -22,7 +22,8 @@ from tests.support.suite import forked
 @pytest.mark.timed
 @pytest.mark.timings(FAST_REPAIR)
 def test_a_removal_fails_while_another_member_is_dead_and_can_be_completed_later(
-        clusters: Clusters, tmp_path: Path) -> None:
+    clusters: Clusters, tmp_path: Path
+) -> None:
     four = clusters(4)
     remove = ("member", "remove", "n4", "--data-dir", four.node("n1")["data_dir"])
     content = os.urandom(20 << 20)

@@ -74,8 +74,13 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
     hosts.start(old)
     wait_for("the old self to hear it", lambda: "not listed" in old.log.read_text())
     hosts.end(c, signal.SIGKILL)
-    wait_for("no quorum with two of three gone, whatever the old self would vote", lambda: json.loads(hosts.run(
-        "status", "-o", "json", "--data-dir", str(a.data_dir)).stdout)["verdict"] == "no-quorum")
+    wait_for(
+        "no quorum with two of three gone, whatever the old self would vote",
+        lambda: (
+            json.loads(hosts.run("status", "-o", "json", "--data-dir", str(a.data_dir)).stdout)["verdict"]
+            == "no-quorum"
+        ),
+    )
     hosts.start(c)
     hosts.wait_ready(c)
     assert hosts.json(a, "status")["term"] <= term + 5
@@ -88,7 +93,8 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
 def test_errors_about_lost_or_damaged_files_name_the_recovery_command(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     assert "the member b is alive" in refused(
-        hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace")))
+        hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace"))
+    )
     put_everywhere(hosts, a, "before", b"y" * 2_000_000)
     hosts.end(c)
     shutil.rmtree(c.data_dir / "state")
@@ -132,9 +138,19 @@ def test_errors_about_lost_or_damaged_files_name_the_recovery_command(hosts: Hos
     hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"]
     assert hosts.json(a, "file", "show", "/ann/before")["health"] == "ok"
-    assert "is in use by a running node" in refused(hosts.run(
-        "join", "--replace", "--token-file", str(token), "--data-dir", str(c.data_dir), "--advertise", "127.0.0.1",
-        *[word for word in hosts.join_words("free", "")[-8:]]))
+    assert "is in use by a running node" in refused(
+        hosts.run(
+            "join",
+            "--replace",
+            "--token-file",
+            str(token),
+            "--data-dir",
+            str(c.data_dir),
+            "--advertise",
+            "127.0.0.1",
+            *[word for word in hosts.join_words("free", "")[-8:]],
+        )
+    )
 
 
 def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Hosts) -> None:
@@ -148,8 +164,12 @@ def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Host
     assert hosts.json(a, "replace-disk")["replaced"]
     recover(hosts, a)
     hosts.start(a)
-    wait_for("the loss to be told", lambda: json.loads(hosts.run(
-        "status", "-o", "json", "--data-dir", str(a.data_dir)).stdout or b"{}").get("under_replicated"))
+    wait_for(
+        "the loss to be told",
+        lambda: json.loads(hosts.run("status", "-o", "json", "--data-dir", str(a.data_dir)).stdout or b"{}").get(
+            "under_replicated"
+        ),
+    )
     assert hosts.json(a, "file", "show", "/ann/content")["health"] == "lost"
     token = hosts.folder / "b.token"
     token.write_text(hosts.token(a))

@@ -18,8 +18,9 @@ CONTENT = os.urandom(300_000)
 
 def copy(cluster: Cluster, source: str, target: str) -> None:
     shutil.rmtree(cluster.folder / target, ignore_errors=True)
-    shutil.copytree(cluster.folder / source, cluster.folder / target,
-                    ignore=shutil.ignore_patterns("*.sock", "node.pid"))
+    shutil.copytree(
+        cluster.folder / source, cluster.folder / target, ignore=shutil.ignore_patterns("*.sock", "node.pid")
+    )
 
 
 def revert(cluster: Cluster, *names: str) -> None:
@@ -59,7 +60,8 @@ def wait_reported(cluster: Cluster, words: str) -> None:
     def is_reported(name: str) -> bool:
         status = cluster.status(name)
         return status.get("verdict") != "ok" and any(
-            words in reason and "raftmft recover" in reason for reason in status.get("reasons", ()))
+            words in reason and "raftmft recover" in reason for reason in status.get("reasons", ())
+        )
 
     wait_for(words, lambda: all(is_reported(name) and words in log_of(cluster, name) for name in cluster.names))
 

@@ -28,9 +28,14 @@ from tests.support.cluster.upgrades import needs_release, old
 
 __all__ = ["old"]
 
-pytestmark = pytest.mark.timings({
-    "raft.compaction.SNAPSHOT_ENTRIES": tiers.scaled(100, 300), "raft.compaction.KEEP_BYTES": 0,
-    "raft.journal.SEGMENT_BYTES": 16 << 10, "raft.journal.MEMORY_BYTES": 64 << 10})
+pytestmark = pytest.mark.timings(
+    {
+        "raft.compaction.SNAPSHOT_ENTRIES": tiers.scaled(100, 300),
+        "raft.compaction.KEEP_BYTES": 0,
+        "raft.journal.SEGMENT_BYTES": 16 << 10,
+        "raft.journal.MEMORY_BYTES": 64 << 10,
+    }
+)
 FILES_PER_SESSION = tiers.scaled(40, 100)
 
 
@@ -92,8 +97,13 @@ def damage(file: Path) -> None:
         opened.write(b"damage")
 
 
-@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60, "raft.checkpointer.VERIFY_EVERY_S": 0.2,
-                      "raft.state_file.CHECKED_BYTES": 0})
+@pytest.mark.timings(
+    {
+        "raft.compaction.SNAPSHOT_ENTRIES": 60,
+        "raft.checkpointer.VERIFY_EVERY_S": 0.2,
+        "raft.state_file.CHECKED_BYTES": 0,
+    }
+)
 def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_replaced(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"z" * 1_000_000)
@@ -172,8 +182,11 @@ def test_0_3_0_exchanges_snapshots_with_this_version_and_takes_over_its_director
 
     def start_old(name):
         with released_commands(old, RELEASED_0_3), open(old.folder / f"{name}.log", "ab") as log:
-            old.restarted.append(subprocess.Popen(
-                [sys.executable, "-c", SHORT_LOG, "node", "--data-dir", old.folder / name], stdout=log, stderr=log))
+            old.restarted.append(
+                subprocess.Popen(
+                    [sys.executable, "-c", SHORT_LOG, "node", "--data-dir", old.folder / name], stdout=log, stderr=log
+                )
+            )
         return old.restarted[-1]
 
     def send_snapshot(start_others, start_receiver):

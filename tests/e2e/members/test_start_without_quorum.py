@@ -42,15 +42,20 @@ def answer_of(address: str) -> bytes:
 @pytest.mark.timed
 @pytest.mark.timings({READY_WITHIN: 1.0, "node.listener.client_listener.PATIENCE_S": 0.5})
 def test_a_node_without_a_quorum_notifies_systemd_and_serves_once_the_quorum_returns(
-        cluster: ForkedCluster, tmp_path: Path) -> None:
+    cluster: ForkedCluster, tmp_path: Path
+) -> None:
     one, *others = cluster.names
     cluster.kill(*cluster.names)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(90)
         begun = time.monotonic()
-        node = cluster.start_node(one, "--drain-timeout", "300", env={
-            **os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "2000000"})
+        node = cluster.start_node(
+            one,
+            "--drain-timeout",
+            "300",
+            env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "2000000"},
+        )
         assert next_state(systemd) == b"READY=1\nSTATUS=Waiting for a majority of the members"
         assert systemd.recv(1000) == HEARTBEAT, "a node without a quorum is not hung"
         took_s = time.monotonic() - begun

@@ -42,8 +42,10 @@ def test_non_voters_serve_clients_can_lead_and_replace_dead_voters(five: Cluster
     wait_for("the dead voter to be replaced", lambda: first in two_non_voters(leader))
     five.kill(second)
     wait_for("both dead voters to be replaced", lambda: two_non_voters(leader) == [first, second])
-    wait_for("the copies to limit the tolerance, and not the voters",
-             lambda: "only 1 copy" in five.status(leader)["can_lose_note"])
+    wait_for(
+        "the copies to limit the tolerance, and not the voters",
+        lambda: "only 1 copy" in five.status(leader)["can_lose_note"],
+    )
 
     # Two members are now a quorum, which is also enough to rotate the cluster key after a removal.
     five.kill(min(set(five.names) - {leader, first, second}))

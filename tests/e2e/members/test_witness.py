@@ -75,8 +75,10 @@ def test_two_members_and_a_witness_accept_writes_after_one_failure(hosts: Hosts)
             hosts.end(gone, signal.SIGKILL)
             wait_for("writes without it", lambda count=count: len(writer.done) > count + tiers.scaled(15, 50))
             tiers.assert_within(writer.gap_s(since), GAP_S, f"the longest time without a write, without {gone.name}")
-            wait_for("status to say what can be lost", lambda disks=disks: status(a)["can_lose"] == {
-                "members": 0, "disks": disks})
+            wait_for(
+                "status to say what can be lost",
+                lambda disks=disks: status(a)["can_lose"] == {"members": 0, "disks": disks},
+            )
             hosts.start(gone)
             hosts.wait_ready(gone)
             wait_for("all to be well again", lambda: well(a), 60)
@@ -88,6 +90,7 @@ def test_two_members_and_a_witness_accept_writes_after_one_failure(hosts: Hosts)
     hosts.start(a)
     hosts.settle(a, b, w)
     wait_for("all to be well at last", lambda: well(b), 60)
+
     # A witness becomes a member that stores, and a witness again.
     def set_mode(mode: str) -> None:
         done = hosts.run("member", "set-mode", "w", mode, "--data-dir", str(a.data_dir))

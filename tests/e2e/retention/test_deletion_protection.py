@@ -30,11 +30,26 @@ def test_the_trash_protects_files_from_a_move_a_deletion_flood_and_a_mistyped_pe
         return sorted(row["path"] for row in json.loads(node.run("file", "trash", "/:orders", "-o", "json").stdout))
 
     grant = {"folder": "orders", "rights": "all"}
-    apply(node, {"folders": {"orders": {}}, "retention": {"/:orders": {"trash_s": "14d"}}, "users": {
-        "clerk": user(node, grants=[grant]), "partner": user(node, grants=[grant | {"subdirectory": "/{user}"}])}})
+    apply(
+        node,
+        {
+            "folders": {"orders": {}},
+            "retention": {"/:orders": {"trash_s": "14d"}},
+            "users": {
+                "clerk": user(node, grants=[grant]),
+                "partner": user(node, grants=[grant | {"subdirectory": "/{user}"}]),
+            },
+        },
+    )
     (tmp_path / "data").write_bytes(data := os.urandom(1000))
-    sftp("clerk", "mkdir orders/2026", "put data orders/2026/moved", "put data orders/expired", "rename orders/2026 x",
-         "rm x/moved")
+    sftp(
+        "clerk",
+        "mkdir orders/2026",
+        "put data orders/2026/moved",
+        "put data orders/expired",
+        "rename orders/2026 x",
+        "rm x/moved",
+    )
     sftp("partner", *["put data orders/junk", "rm orders/junk"] * 4)
     node.run("retention", "set", "/:orders", "--max-kept", "2000")
     wait_for("the flood to be purged", lambda: trash() == ["/:orders/2026/moved", "/:orders/partner/junk"])

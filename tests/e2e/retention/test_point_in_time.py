@@ -37,8 +37,17 @@ def test_a_home_is_restored_and_unrestorable_files_are_reported(lone: Cluster, t
     sftp("mkdir d", "put inside d/inside", "put infected.doc", *(f"put {name}" for name in good if name != "inside"))
     then = datetime.now(timezone(timedelta(hours=2)))
     wait_for("a later millisecond", lambda: datetime.now(UTC) > then + timedelta(milliseconds=2))
-    sftp("put junk twice", "put junk twice", "put junk renamed", "rename renamed renamed.locked", "rename d d.locked",
-         "ln -s d.locked d", "put junk lost", "rm clean.doc", "rm infected.doc")
+    sftp(
+        "put junk twice",
+        "put junk twice",
+        "put junk renamed",
+        "rename renamed renamed.locked",
+        "rename d d.locked",
+        "ln -s d.locked d",
+        "put junk lost",
+        "rm clean.doc",
+        "rm infected.doc",
+    )
     for path, at in places(lone, node, good["lost"]):
         flip(path, at)
     lone.run("scrub", "--now", check=False)
@@ -53,18 +62,38 @@ def test_a_home_is_restored_and_unrestorable_files_are_reported(lone: Cluster, t
         server.shutdown()
 
     assert [(step["action"], step["path"].removeprefix("/demo/")) for step in planned["steps"]] == [
-        ("create", "clean.doc"), ("remove", "d"), ("create", "d"), ("create", "d/inside"), ("remove", "d.locked"),
-        ("remove", "d.locked/inside"), ("create", "infected.doc"), ("replace", "lost"), ("create", "renamed"),
-        ("remove", "renamed.locked"), ("replace", "twice")]
+        ("create", "clean.doc"),
+        ("remove", "d"),
+        ("create", "d"),
+        ("create", "d/inside"),
+        ("remove", "d.locked"),
+        ("remove", "d.locked/inside"),
+        ("create", "infected.doc"),
+        ("replace", "lost"),
+        ("create", "renamed"),
+        ("remove", "renamed.locked"),
+        ("replace", "twice"),
+    ]
     assert done["as_of"].startswith(then.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S"))
     assert {name: count for name, count in done["counts"].items() if count} == {
-        "create": 4, "replace": 1, "remove": 4, "unchanged": 2, "problems": 2}
+        "create": 4,
+        "replace": 1,
+        "remove": 4,
+        "unchanged": 2,
+        "problems": 2,
+    }
     assert {name for name, count in again["counts"].items() if count} == {"unchanged", "problems"}
     infected, lost = done["steps"]
     assert infected["problem"].startswith("refused by scan") and "--from NAME" in lost["problem"]
     assert restore("/demo/renamed", "--to", "/demo/copy", code=0)["counts"]["create"] == 1
-    for path, name in (("twice", "twice"), ("renamed", "renamed"), ("copy", "renamed"), ("d/inside", "inside"),
-                       ("clean.doc", "clean.doc"), ("lost", "junk")):
+    for path, name in (
+        ("twice", "twice"),
+        ("renamed", "renamed"),
+        ("copy", "renamed"),
+        ("d/inside", "inside"),
+        ("clean.doc", "clean.doc"),
+        ("lost", "junk"),
+    ):
         sftp(f"get {path} got")
         assert (tmp_path / "got").read_bytes() == (tmp_path / name).read_bytes(), path
 

@@ -17,8 +17,10 @@ def test_policies_allow_restores_archive_in_the_background_and_protect_files(clu
         return json.loads(cluster.run(*line.split(), "-o", "json").stdout)
 
     def both(line):
-        return [run(f"{line} --admin {cluster.node(node)['admin']} --admin-token-file {tmp_path / node}")["done"]
-                for node in (one, two)]
+        return [
+            run(f"{line} --admin {cluster.node(node)['admin']} --admin-token-file {tmp_path / node}")["done"]
+            for node in (one, two)
+        ]
 
     for file, node, folder in ((old, one, "kept"), (new, two, "vault")):
         file.write_bytes(os.urandom(100_000))
@@ -29,8 +31,11 @@ def test_policies_allow_restores_archive_in_the_background_and_protect_files(clu
     run("retention set /:kept --versions 2 --trash 1d")
     run("retention set /:vault --write-once forever")
     cluster.settle()
-    cluster.sftp(one, f"mkdir kept/d\nput {old} kept/d/x\nput {new} kept/d/x\nrm kept/d/x\nrmdir kept/d\n"
-                      f"put -fp {new} vault/y.part\nrename vault/y.part vault/y\n")
+    cluster.sftp(
+        one,
+        f"mkdir kept/d\nput {old} kept/d/x\nput {new} kept/d/x\nrm kept/d/x\nrmdir kept/d\n"
+        f"put -fp {new} vault/y.part\nrename vault/y.part vault/y\n",
+    )
     run("file restore /:kept --all")
     run(f"file restore /:kept/d/x --overwrite --version {run('file versions /:kept/d/x')[0]['version']}")
 

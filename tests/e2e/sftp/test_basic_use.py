@@ -26,9 +26,19 @@ MIB = 1 << 20
 async def connect(cluster: Cluster, node: str, **options: str) -> RawSftp:
     """A session for what OpenSSH's client cannot do step by step."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    return await RawSftp.open(None, await asyncssh.connect(
-        host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]],
-        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None, **options))
+    return await RawSftp.open(
+        None,
+        await asyncssh.connect(
+            host,
+            int(port),
+            username="demo",
+            client_keys=[cluster.about["users"][0]["key"]],
+            known_hosts=cluster.about["known_hosts"],
+            config=[],
+            agent_path=None,
+            **options,
+        ),
+    )
 
 
 @pytest.mark.promise(1)
@@ -89,7 +99,7 @@ def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_clus
         await writer.write(unclosed, 0, b"a partial")
         await writer.checkpoint("whole/unclosed")
         for offset in range(0, len(new), step):
-            await writer.write(over, offset, new[offset:offset + step])
+            await writer.write(over, offset, new[offset : offset + step])
             await asyncio.to_thread(check, old)
         await writer.close_handle(over)
         await asyncio.to_thread(check, new)
@@ -135,8 +145,9 @@ def test_readers_see_only_the_old_or_the_new_file_during_an_overwrite(shared_clu
 
 def test_an_overwrite_whose_client_falls_silent_is_resumed_through_another_node(shared_cluster: Cluster) -> None:
     async def main() -> None:
-        writer, other = [await connect(shared_cluster, name, client_version="libssh2")
-                         for name in shared_cluster.names[:2]]
+        writer, other = [
+            await connect(shared_cluster, name, client_version="libssh2") for name in shared_cluster.names[:2]
+        ]
         await writer.put("silent", b"old")
         await writer.write(await writer.open_file("silent", PUT), 0, b"ne")
         size = None
@@ -152,6 +163,7 @@ def test_an_overwrite_whose_client_falls_silent_is_resumed_through_another_node(
         assert (await other.stat("silent")).size == 3
         for sftp in writer, other:
             sftp.connection.abort()
+
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
@@ -244,8 +256,10 @@ def test_commands_in_flight_when_the_leader_dies_are_committed_once(cluster: Clu
 
     def wait_for_progress() -> None:
         before = [len(paths) for paths in acknowledged]
-        wait_for("progress of each session", lambda: all(
-            len(paths) >= count + 3 for paths, count in zip(acknowledged, before, strict=True)))
+        wait_for(
+            "progress of each session",
+            lambda: all(len(paths) >= count + 3 for paths, count in zip(acknowledged, before, strict=True)),
+        )
 
     async def play() -> None:
         over = asyncio.Event()
@@ -260,8 +274,9 @@ def test_commands_in_flight_when_the_leader_dies_are_committed_once(cluster: Clu
 
     asyncio.run(play())
     for node in followers:
-        committed = Counter(record["path"] for record in cluster.audit(node=node)
-                            if record["kind"] in ("mkdir", "publish"))
+        committed = Counter(
+            record["path"] for record in cluster.audit(node=node) if record["kind"] in ("mkdir", "publish")
+        )
         assert set(committed.values()) == {1}, committed.most_common(3)
         assert {path for paths in acknowledged for path in paths} <= committed.keys()
 

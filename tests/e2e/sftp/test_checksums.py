@@ -25,8 +25,14 @@ def test_every_node_returns_the_correct_digests(shared_cluster: Cluster, tmp_pat
             host, port = shared_cluster.node(name)["sftp"].rsplit(":", 1)
             client = paramiko.SSHClient()
             client.load_host_keys(shared_cluster.about["known_hosts"])
-            client.connect(host, int(port), "demo", key_filename=shared_cluster.about["users"][0]["key"],
-                           allow_agent=False, look_for_keys=False)
+            client.connect(
+                host,
+                int(port),
+                "demo",
+                key_filename=shared_cluster.about["users"][0]["key"],
+                allow_agent=False,
+                look_for_keys=False,
+            )
             with client, client.open_sftp().open("summed") as file:
                 for algorithm, digest in expected.items():
                     assert file.check(algorithm) == digest.digest(), f"{algorithm} through {name}"

@@ -44,9 +44,12 @@ def content(cluster: Cluster, node: str, name: str, folder: Path) -> bytes:
 
 def test_symbolic_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
-    shared_cluster.sftp(one, f"mkdir sy\nmkdir sy/d\nput {source} sy/d/real\nln -s d/real sy/rel\n"
-                             "ln -s /sy/d/real sy/abs\nln -s ../rel sy/d/up\nln -s d sy/dir\n"
-                             "ln -s nowhere sy/dangling\nln -s ../../../../../etc/passwd sy/out\nln -s loop sy/loop\n")
+    shared_cluster.sftp(
+        one,
+        f"mkdir sy\nmkdir sy/d\nput {source} sy/d/real\nln -s d/real sy/rel\n"
+        "ln -s /sy/d/real sy/abs\nln -s ../rel sy/d/up\nln -s d sy/dir\n"
+        "ln -s nowhere sy/dangling\nln -s ../../../../../etc/passwd sy/out\nln -s loop sy/loop\n",
+    )
     for name in ("rel", "abs", "d/up", "dir/real", "dir/up"):
         assert content(shared_cluster, two, f"sy/{name}", tmp_path) == source.read_bytes(), name
     lines = shared_cluster.sftp(three, "ls -l sy\n").stdout.decode()
@@ -94,8 +97,10 @@ def test_cp_moves_no_bytes(cluster: Cluster, large: Path, tmp_path: Path) -> Non
     assert_added(cluster, before, 0)
     assert content(cluster, three, "cp-to", tmp_path) == large.read_bytes()
     (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
-    put, copied = cluster.audit("--kind", "publish", "--path", "cp-from"), cluster.audit(
-        "--kind", "publish", "--path", "cp-to")
+    put, copied = (
+        cluster.audit("--kind", "publish", "--path", "cp-from"),
+        cluster.audit("--kind", "publish", "--path", "cp-to"),
+    )
     assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", large.stat().st_size)
     assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
     cluster.sftp(three, "rm cp-from\n")
@@ -103,7 +108,8 @@ def test_cp_moves_no_bytes(cluster: Cluster, large: Path, tmp_path: Path) -> Non
 
 
 def test_df_shows_the_quota_or_else_the_space_of_the_cluster(
-        shared_cluster: Cluster, large: Path, tmp_path: Path) -> None:
+    shared_cluster: Cluster, large: Path, tmp_path: Path
+) -> None:
     one, two, three = shared_cluster.names
     disk_at_start = os.statvfs(tmp_path)
     key = Path(shared_cluster.about["users"][0]["key"])
@@ -163,25 +169,35 @@ def test_an_upload_over_the_quota_leaves_no_partial(shared_cluster: Cluster) -> 
         assert await other.read_all("poisoned") == data and used() == len(data)
         for each in (sftp, other):
             await each.close()
+
     asyncio.run(run())
     wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "/poisoned"))
     (failure,) = wait_for("the failure", lambda: cluster.audit("--kind", "upload_failed", "--path", "/poisoned"))
     assert failure["outcome"].startswith("quota: ")
     # `checkpoint` works through a refused fsync, which is recorded too. Records of failures have no fixed position.
-    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned")
-             if record != failure and ": fsync: " not in record["outcome"]]
+    kinds = [
+        record["kind"]
+        for record in cluster.audit("--user", "tight", "--path", "/poisoned")
+        if record != failure and ": fsync: " not in record["outcome"]
+    ]
     assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds
 
 
 def test_scp_accepts_paths_with_a_tilde(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
-    for number, (node, words) in enumerate(((one, (source, "{}:~/by-scp")), (two, ("{}:~demo/by-scp", tmp_path / "x")),
-                                            (two, ("{}:by-scp", tmp_path / "y")))):
+    for number, (node, words) in enumerate(
+        (
+            (one, (source, "{}:~/by-scp")),
+            (two, ("{}:~demo/by-scp", tmp_path / "x")),
+            (two, ("{}:by-scp", tmp_path / "y")),
+        )
+    ):
         command = shared_cluster.sftp_command(node)
         target = command.pop()
         options = [word for word in command[1:] if word not in ("-b", "-")]
-        done = subprocess.run(["scp", *options, *(str(word).format(target) for word in words)], capture_output=True,
-                              timeout=60)
+        done = subprocess.run(
+            ["scp", *options, *(str(word).format(target) for word in words)], capture_output=True, timeout=60
+        )
         assert done.returncode == 0, (number, done.stderr)
     assert (tmp_path / "x").read_bytes() == (tmp_path / "y").read_bytes() == source.read_bytes()
 
@@ -208,7 +224,12 @@ def test_a_partners_link_to_another_directory_is_blocked_and_reported(shared_clu
     assert b"Permission denied" in refused.stderr
     wait_for("every node to report the link", lambda: cluster.attention() == [["blocked-symlinks"]] * 3)
     (row,) = json.loads(cluster.run("file", "list", "--blocked-symlinks", "-o", "json").stdout)
-    assert row == {"id": row["id"], "path": "/:exchange/acme/out", "target": "../globex", "creator": "acme",
-                   "reason": "leaves-subdirectory"}
+    assert row == {
+        "id": row["id"],
+        "path": "/:exchange/acme/out",
+        "target": "../globex",
+        "creator": "acme",
+        "reason": "leaves-subdirectory",
+    }
     cluster.sftp(two, "rm exchange/acme/out\n")
     wait_for("the report to end", lambda: cluster.attention() == [[]] * 3)

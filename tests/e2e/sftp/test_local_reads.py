@@ -28,17 +28,26 @@ from tests.support.cluster.stored_files import segments
 from tests.support.process_tree import workers_of
 from tests.support.worker.raw_client import PUT, Status
 
-pytestmark = pytest.mark.timings(injection.FAST_SWEEP, {
-    "raft.compaction.SNAPSHOT_ENTRIES": 100, "raft.compaction.KEEP_BYTES": 0, "raft.journal.SEGMENT_BYTES": 16 << 10,
-    "raft.journal.MEMORY_BYTES": 64 << 10})
+pytestmark = pytest.mark.timings(
+    injection.FAST_SWEEP,
+    {
+        "raft.compaction.SNAPSHOT_ENTRIES": 100,
+        "raft.compaction.KEEP_BYTES": 0,
+        "raft.journal.SEGMENT_BYTES": 16 << 10,
+        "raft.journal.MEMORY_BYTES": 64 << 10,
+    },
+)
 
 
 @pytest.fixture(scope="module")
 def leased(module_clusters: Clusters) -> Cluster:
     cluster, prelude = module_clusters(3, start=False), injection.prelude
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(injection, "prelude", lambda data_dir, timings: prelude(data_dir, timings) + LOG_MESSAGES.format(
-            file=f"{data_dir}.messages"))
+        patch.setattr(
+            injection,
+            "prelude",
+            lambda data_dir, timings: prelude(data_dir, timings) + LOG_MESSAGES.format(file=f"{data_dir}.messages"),
+        )
         cluster.start()
     cluster.run("config", "set", "audit.opens", "relaxed")
     cluster.run("config", "set", "reads.mode", "leased")
@@ -102,7 +111,8 @@ def test_a_replaced_file_outlives_the_sweep_while_it_is_open(leased: Cluster) ->
             deleted_mib = re.findall(r"\((\d+) MiB\) that nobody needs", (leased.folder / f"{name}.log").read_text())
             assert int(deleted_mib[-1]) < len(old) >> 20
         assert [one.do(sftp.read(handle, at, 100)) for at in range(0, len(old), 1 << 20)] == [
-            old[at : at + 100] for at in range(0, len(old), 1 << 20)]
+            old[at : at + 100] for at in range(0, len(old), 1 << 20)
+        ]
 
 
 def test_revoked_rights_apply_to_the_next_open(leased: Cluster) -> None:
@@ -120,8 +130,18 @@ def test_a_file_that_awaits_inspection_has_a_size_but_is_not_listed(leased: Clus
     with socket.create_server(("127.0.0.1", 0)) as silent_scanner, session(leased) as one:
         where = f"127.0.0.1:{silent_scanner.getsockname()[1]}"
         leased.run("config", "set", "rules.allowed_hosts", where)
-        leased.run("rule", "add", "scan", "--on", "inspect", "--hold", "--names", "*.doc",
-                   "--do", f"icap url=icap://{where}/scan timeout=5m")
+        leased.run(
+            "rule",
+            "add",
+            "scan",
+            "--on",
+            "inspect",
+            "--hold",
+            "--names",
+            "*.doc",
+            "--do",
+            f"icap url=icap://{where}/scan timeout=5m",
+        )
         one.do(one.sftp.put("pending.doc", b"content"))
         assert one.without_messages(lambda: one.sftp.stat("pending.doc")).size == 7
         assert b"pending.doc" not in one.without_messages(lambda: one.sftp.names(""))
@@ -146,6 +166,7 @@ def test_a_worker_reads_the_state_that_a_snapshot_has_installed(leased: Cluster)
                 for _ in range(20):
                     one.do(one.sftp.put("source", os.urandom(2000)))
                 return min(segments(leased, leader)) > last + 1
+
             wait_for("the log that the stopped node needs to be dropped", fill_log)
             one.do(one.sftp.put("source", b"after the snapshot"))
     finally:
@@ -168,8 +189,10 @@ def test_the_opens_of_a_killed_worker_are_recorded(leased: Cluster) -> None:
         one.do(one.sftp.put("kept", b"content"))
         one.without_messages(open_and_count)
         os.kill(worker, signal.SIGKILL)
-    (logout,) = wait_for("the end of the session", lambda: [
-        record for record in leased.audit("--kind", "logout") if "worker died" in record["outcome"]])
+    (logout,) = wait_for(
+        "the end of the session",
+        lambda: [record for record in leased.audit("--kind", "logout") if "worker died" in record["outcome"]],
+    )
     assert [record["index"] < logout["index"] for record in opens_of(leased, "/kept")] == [True] * len(opens)
 
 

@@ -65,6 +65,7 @@ def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(shared_clust
                 await winner.close_handle(handle)
                 assert [await grab(sftp, f"lock{number}") for sftp in sessions] == [None] * 8, "it exists"
                 await sessions[number].remove(f"lock{number}")
+
     asyncio.run(run())
 
 
@@ -89,6 +90,7 @@ def test_an_exclusively_opened_name_is_released_when_its_session_is_lost(cluster
             await asyncio.sleep(0.05)
         tiers.assert_within(time.monotonic() - began, FREE_LIMIT_S, "freeing the name")
         await other.close()
+
     asyncio.run(run())
 
 
@@ -99,12 +101,16 @@ def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path:
     first, second, _ = doors(shared_cluster, tmp_path)
     judge.make(first, "/counted")
     with ExitStack() as stack:
-        points = [stack.enter_context(mounted(door, "/counted", tmp_path / name, *NO_CACHE))
-                  for door, name in ((first, "one"), (second, "two"))]
+        points = [
+            stack.enter_context(mounted(door, "/counted", tmp_path / name, *NO_CACHE))
+            for door, name in ((first, "one"), (second, "two"))
+        ]
         (points[0] / "count").write_text("0")
         wait_for("the file at the other node", lambda: (points[1] / "count").exists())
-        programs = [subprocess.Popen([sys.executable, "-c", COUNTER], cwd=point, env={"ROUNDS": str(ROUNDS)})
-                    for point in points * 2]
+        programs = [
+            subprocess.Popen([sys.executable, "-c", COUNTER], cwd=point, env={"ROUNDS": str(ROUNDS)})
+            for point in points * 2
+        ]
         for program in programs:
             stack.callback(program.kill)  # one that never gets the lock would try for ever, and keep its mount
         assert [program.wait(HANG_LIMIT_S) for program in programs] == [0] * 4

@@ -24,8 +24,15 @@ NAMES = [f"file{number}" for number in range(12)]
 async def session(cluster: ForkedCluster, node: str) -> AsyncIterator[RawSftp]:
     cluster.pin(node)
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    async with asyncssh.connect(host, int(port), known_hosts=cluster.about["known_hosts"], username="demo", config=[],
-                                agent_path=None, client_keys=[cluster.about["users"][0]["key"]]) as connection:
+    async with asyncssh.connect(
+        host,
+        int(port),
+        known_hosts=cluster.about["known_hosts"],
+        username="demo",
+        config=[],
+        agent_path=None,
+        client_keys=[cluster.about["users"][0]["key"]],
+    ) as connection:
         yield await RawSftp.open(None, connection)
 
 
@@ -48,8 +55,13 @@ class Registers:
         if any(isinstance(handle, Status) for handle in handles):
             return False
         sizes = [next(self._values) + 70_000 * (key % 4 == 1) for key in range(len(NAMES))]
-        await pipelined(sftp, [writing(handle, 0, bytes(size)) if size % 4 else writing(handle, size - 1, b"x")
-                               for handle, size in zip(handles, sizes, strict=True)])
+        await pipelined(
+            sftp,
+            [
+                writing(handle, 0, bytes(size)) if size % 4 else writing(handle, size - 1, b"x")
+                for handle, size in zip(handles, sizes, strict=True)
+            ],
+        )
         before_closing()
         called = time.monotonic()
         errors = await pipelined(sftp, [(p.CLOSE, s(handle)) for handle in handles])
@@ -87,10 +99,13 @@ def test_overlapping_uploads_are_linearizable_and_ordered_when_the_leader_dies(c
                 while not await registers.write(writer):
                     pass
                 reading.cancel()
-            published = [(record["path"], record["size"])
-                         for record in cluster.audit("--kind", "publish", "--limit", "10000", node=one)]
-            assert ([version for version in published if version in registers.acknowledged]
-                    == [version for version in registers.sent if version in registers.acknowledged])
+            published = [
+                (record["path"], record["size"])
+                for record in cluster.audit("--kind", "publish", "--limit", "10000", node=one)
+            ]
+            assert [version for version in published if version in registers.acknowledged] == [
+                version for version in registers.sent if version in registers.acknowledged
+            ]
 
             cluster.kill(other)
             errors = await pipelined(writer, [(kind, s(name)) for name in NAMES for kind in (p.REMOVE, p.STAT)])

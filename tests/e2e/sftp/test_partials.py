@@ -63,12 +63,14 @@ def test_checkpointed_bytes_survive_a_killed_node(cluster: Cluster) -> None:
         with pytest.raises(Status, match="2:"):
             await other.stat("anew")  # a partial would stay, and show now
         await other.close()
+
     asyncio.run(run())
 
 
 @pytest.mark.parametrize("until_expired", [False, True])
 def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
-        cluster: Cluster, until_expired: bool) -> None:
+    cluster: Cluster, until_expired: bool
+) -> None:
     """The node that serves the old session stands still while another goes on with the upload, for a moment, or for so
     long that it is held for dead. Its worker lives and goes on to take WRITEs.
     """
@@ -87,8 +89,10 @@ def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
         pid = cluster.pid(member)
         os.kill(pid, signal.SIGSTOP)
         try:
-            numbers = [old.send_write(handle, at, late[at : min(at + p.MAX_DATA, 4 * MIB)])
-                       for at in range(2 * MIB, 4 * MIB, p.MAX_DATA)]
+            numbers = [
+                old.send_write(handle, at, late[at : min(at + p.MAX_DATA, 4 * MIB)])
+                for at in range(2 * MIB, 4 * MIB, p.MAX_DATA)
+            ]
             closing = old.send(p.CLOSE, s(handle))
             taken = await goes_on(other, name)
             await other.write(taken, 2 * MIB, data[2 * MIB :])
@@ -112,6 +116,7 @@ def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
         cluster.settle()
         for node in cluster.names:
             assert await content(cluster, node, name) == data
+
     asyncio.run(run())
 
 

@@ -34,8 +34,9 @@ def check(found: Found) -> None:
     assert found.sights.get("get new"), "nobody saw the whole file"
 
 
-@pytest.mark.parametrize("seed", [pytest.param(1, marks=pytest.mark.promise(3)),
-                                  pytest.param(2, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "seed", [pytest.param(1, marks=pytest.mark.promise(3)), pytest.param(2, marks=pytest.mark.soak)]
+)
 def test_an_upload_resumes_through_another_node(rounds: Rounds, seed: int) -> None:
     found = rounds.run(seed, "new")
     check(found)

@@ -19,4 +19,5 @@ def test_every_response_matches_the_model(cluster: ForkedCluster, seed: int) -> 
     cluster.pin("n3", "n2")  # some sessions are relayed
     report = run_seed_on(cluster, seed, STEPS)
     assert not report.failure, "\n".join(
-        [*report.trace[-40:], f"replay it: ./scripts/table --cluster --seed {seed} --steps {STEPS}"])
+        [*report.trace[-40:], f"replay it: ./scripts/table --cluster --seed {seed} --steps {STEPS}"]
+    )

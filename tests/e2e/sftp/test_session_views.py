@@ -64,8 +64,14 @@ class Sessions:
         """A new session."""
         host, port = self.cluster.node(node)["sftp"].rsplit(":", 1)
         connection = await asyncssh.connect(
-            host, int(port), known_hosts=self.cluster.about["known_hosts"], username=user, config=[], agent_path=None,
-            client_keys=[self.cluster.about["users"][0]["key"]])
+            host,
+            int(port),
+            known_hosts=self.cluster.about["known_hosts"],
+            username=user,
+            config=[],
+            agent_path=None,
+            client_keys=[self.cluster.about["users"][0]["key"]],
+        )
         self.all.append(connection)
         return connection
 
@@ -242,7 +248,7 @@ async def open_partial_writer(v: Views) -> None:
     await v.writing(data[: MIB + 100])
     again = await v.w.open_file(v.name, RESUME)
     assert (await v.w.call(p.FSTAT, s(again))).size == MIB + 100
-    await v.w.write(again, MIB + 100, data[MIB + 100:])
+    await v.w.write(again, MIB + 100, data[MIB + 100 :])
     await v.w.close_handle(again)
     assert await v.o.read_all(v.name) == data
 
@@ -261,6 +267,7 @@ async def open_partial_other(v: Views) -> None:
         except Status as refusal:
             return "taken over" in refusal.text
         return False
+
     await eventually("a WRITE fails", is_refused)
     await fails(FAILURE, v.w.fsync(old), "taken over")
     await fails(FAILURE, v.w.close_handle(old), "taken over")
@@ -276,7 +283,7 @@ async def open_published_writer(v: Views) -> None:
     await v.published(base)
     handle = await v.w.open_file(v.name, R_PLUS)
     await v.w.write(handle, MIB - 1, b"ab")
-    want = base[: MIB - 1] + b"ab" + base[MIB + 1:]
+    want = base[: MIB - 1] + b"ab" + base[MIB + 1 :]
     assert await v.w.read_all(v.name) == want and await v.o.read_all(v.name) == base
     await v.w.close_handle(handle)
     assert await v.o.read_all(v.name) == want
@@ -408,6 +415,7 @@ async def interrupted_overwrite(v: Views) -> None:
             with suppress(Status):
                 return (await v.o.stat(name)).size == 10
             return False
+
         await eventually("the partial", is_kept)
         assert await v.o.read_all(v.name) == b"old"
         assert f"{v.name}.{how}".encode() not in await v.o.names("")
@@ -489,19 +497,31 @@ CELLS = {
     "OPEN to write, TRUNC or CREAT on nothing": [open_new_other],
     "OPEN to write with CREAT and EXCL on nothing": [open_exclusive_writer, open_exclusive_other],
     "OPEN to write without TRUNC on a partial": [open_partial_writer, open_partial_other],
-    "OPEN to write without TRUNC on a published file": [open_published_writer, open_published_other,
-                                                        open_published_many],
+    "OPEN to write without TRUNC on a published file": [
+        open_published_writer,
+        open_published_other,
+        open_published_many,
+    ],
     "REMOVE": [remove_writer, remove_other],
     "RENAME": [rename_writer, rename_other],
-    "below the table": [partial_append_offset, partial_prefix, interrupted_overwrite, fsync_publishes,
-                        fsync_of_a_changed_base, parent_gone, truncated],
+    "below the table": [
+        partial_append_offset,
+        partial_prefix,
+        interrupted_overwrite,
+        fsync_publishes,
+        fsync_of_a_changed_base,
+        parent_gone,
+        truncated,
+    ],
 }
 
 
 @pytest.mark.parametrize("cell", [pytest.param(cell, id=cell.__name__) for cells in CELLS.values() for cell in cells])
 def test_sessions_behave_as_each_cell_of_the_contract_table_specifies(
-        sessions: Sessions, cell: Callable[[Views], Awaitable[None]], tmp_path: Path) -> None:
+    sessions: Sessions, cell: Callable[[Views], Awaitable[None]], tmp_path: Path
+) -> None:
     async def run() -> None:
         async with sessions.views() as views, asyncio.timeout(120):
             await cell(views)
+
     sessions.loop.run_until_complete(run())

@@ -28,8 +28,19 @@ def test_names_with_any_bytes_and_long_paths_survive_a_round_trip(shared_cluster
     there, back = tmp_path / "there", tmp_path / "back"
     there.mkdir()
     every = bytes(byte for byte in range(1, 256) if byte != ord("/"))
-    names = [every[:127], every[127:], b"n" * 255, b" ", b"-rf", b"~", b"*?[a]", b"...", "größe".encode(), b"\\",
-             b'"\n']
+    names = [
+        every[:127],
+        every[127:],
+        b"n" * 255,
+        b" ",
+        b"-rf",
+        b"~",
+        b"*?[a]",
+        b"...",
+        "größe".encode(),
+        b"\\",
+        b'"\n',
+    ]
     for name in names:
         (there / os.fsdecode(name)).write_bytes(name)
     # The local path would be too long to be named whole: each step is a folder's own.
@@ -65,8 +76,12 @@ def test_a_directory_with_thousands_of_entries_is_listed_efficiently(clusters: C
         ours.append(time.monotonic() - begun)
         assert len(lines) == NAMES + 1 and lines[-1].endswith(b"many/name%05d" % (NAMES - 1)), lines[-1]
         begun = time.monotonic()
-        local = subprocess.run([str(SFTP), "-q", "-b", "-", "-D", str(SERVER)], capture_output=True, check=True,
-                               input=f"ls -l {tmp_path}/many\n".encode())
+        local = subprocess.run(
+            [str(SFTP), "-q", "-b", "-", "-D", str(SERVER)],
+            capture_output=True,
+            check=True,
+            input=f"ls -l {tmp_path}/many\n".encode(),
+        )
         theirs.append(time.monotonic() - begun)
         assert len(local.stdout.splitlines()) == NAMES + 1
     growth = max(resident_mib(pid) - was for pid, was in before.items())
@@ -78,13 +93,26 @@ def test_a_directory_with_thousands_of_entries_is_listed_efficiently(clusters: C
 async def fill(cluster: Cluster, node: str) -> None:
     """Makes the names, by several sessions at once."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    sessions = [await RawSftp.open(None, await asyncssh.connect(
-        host, int(port), known_hosts=cluster.about["known_hosts"], username="demo", config=[], agent_path=None,
-        client_keys=[cluster.about["users"][0]["key"]])) for _ in range(SESSIONS)]
+    sessions = [
+        await RawSftp.open(
+            None,
+            await asyncssh.connect(
+                host,
+                int(port),
+                known_hosts=cluster.about["known_hosts"],
+                username="demo",
+                config=[],
+                agent_path=None,
+                client_keys=[cluster.about["users"][0]["key"]],
+            ),
+        )
+        for _ in range(SESSIONS)
+    ]
     await sessions[0].call(p.MKDIR, s("many"))
 
     async def some(sftp: RawSftp, first: int) -> None:
         for number in range(first, NAMES, SESSIONS):
             await sftp.call(p.MKDIR, s(f"many/name{number:05}"))
         await sftp.close()
+
     await asyncio.gather(*(some(sftp, first) for first, sftp in enumerate(sessions)))

@@ -58,7 +58,8 @@ def test_duplicate_content_within_a_home_is_stored_once(cluster: Cluster, dump: 
 
 
 def test_content_is_deduplicated_across_homes_only_with_cluster_scope(
-        cluster: Cluster, dump: Path, tmp_path: Path) -> None:
+    cluster: Cluster, dump: Path, tmp_path: Path
+) -> None:
     one, two, three = cluster.names
     public = Path(cluster.about["users"][0]["key"] + ".pub")
     for user in ("other", "third"):

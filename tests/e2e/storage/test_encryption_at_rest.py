@@ -14,8 +14,10 @@ MIB = 1 << 20
 
 def copies(cluster: Cluster, needle: bytes) -> dict[str, int]:
     """In how many files of chunks each member has these bytes; members without any are left out."""
-    found = {name: sum(needle in content for _, content in cluster.segments(name, Path.read_bytes, "*"))
-             for name in cluster.names}
+    found = {
+        name: sum(needle in content for _, content in cluster.segments(name, Path.read_bytes, "*"))
+        for name in cluster.names
+    }
     return {name: count for name, count in found.items() if count}
 
 

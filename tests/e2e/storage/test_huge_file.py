@@ -22,7 +22,8 @@ MAX_STEP_S = 8.0
 
 @pytest.mark.timed
 def test_a_file_of_1_tib_needs_bounded_memory_and_time(
-        shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("bench.transfer.huge_file.PING_S", tiers.scaled(0.1, PING_S))  # the lag is not asserted
     user = "anysize"
     key = shared_cluster.about["users"][0]["key"]
@@ -45,8 +46,11 @@ def test_an_upload_with_index_chunks_resumes_through_another_node(shared_cluster
         await sftp.write(handle, 0, data[: 66 * MIB + 9])
         await sftp.checkpoint("f")
         sftp.connection.abort()
-        shown = json.loads((await asyncio.to_thread(
-            shared_cluster.run, "file", "show", "/grows/f", "--first", "60", "-o", "json")).stdout)
+        shown = json.loads(
+            (
+                await asyncio.to_thread(shared_cluster.run, "file", "show", "/grows/f", "--first", "60", "-o", "json")
+            ).stdout
+        )
         assert (shown["partial"], shown["size"]) == (True, 66 * MIB + 9)
         assert shown["depth"] in (2, 3), "a busy machine can make this a slow upload"
         assert [chunk["number"] for chunk in shown["chunks"]] == [None, *range(60, 67)]

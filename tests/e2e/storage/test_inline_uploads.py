@@ -23,9 +23,13 @@ from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.small_files import connect, entries_of_upload
 from tests.support.worker.raw_client import PUT, Status
 
-pytestmark = [pytest.mark.slow, pytest.mark.timings(
-    FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "files.inline.MAX_STAGING_S": 60.0,
-                  "node.chunks.confirmation.ROUND_S": 0.5})]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timings(
+        FAST_REPAIR,
+        {"files.inline.MAX_AGE_S": 60.0, "files.inline.MAX_STAGING_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5},
+    ),
+]
 """On a busy machine, a client can take longer than the real age limit."""
 DATA = os.urandom(40_000)
 
@@ -44,6 +48,7 @@ def read(cluster, node, *names):
             return [(await sftp.read_all(name), (await sftp.stat(name)).mtime) for name in names]
         finally:
             await sftp.close()
+
     return asyncio.run(get())
 
 
@@ -62,20 +67,47 @@ def by_paramiko(cluster, source, name):
 
 def by_rclone(cluster, source, name):
     host, port, key, known_hosts = address(cluster)
-    run(["rclone", "--config", "/dev/null", "copyto", str(source),
-         f":sftp,host={host},port={port},user=demo,key_file={key},known_hosts_file={known_hosts},shell_type=none:{name}"],
-        "", {**os.environ})
+    run(
+        [
+            "rclone",
+            "--config",
+            "/dev/null",
+            "copyto",
+            str(source),
+            f":sftp,host={host},port={port},user=demo,key_file={key},known_hosts_file={known_hosts},shell_type=none:{name}",
+        ],
+        "",
+        {**os.environ},
+    )
 
 
 def by_lftp(cluster, source, name):
-    run(lftp(cluster, cluster.names[0], source.parent, f"set xfer:use-temp-file yes; put {source} -o {name}"), "",
-        metered(source.parent)[1])
+    run(
+        lftp(cluster, cluster.names[0], source.parent, f"set xfer:use-temp-file yes; put {source} -o {name}"),
+        "",
+        metered(source.parent)[1],
+    )
 
 
 def by_scp(cluster, source, name):
     host, port, key, known_hosts = address(cluster)
-    subprocess.run([shutil.which("scp"), "-Opq", "-F", "/dev/null", "-P", port, "-i", key, "-o",
-                    f"UserKnownHostsFile={known_hosts}", str(source), f"demo@{host}:{name}"], check=True)
+    subprocess.run(
+        [
+            shutil.which("scp"),
+            "-Opq",
+            "-F",
+            "/dev/null",
+            "-P",
+            port,
+            "-i",
+            key,
+            "-o",
+            f"UserKnownHostsFile={known_hosts}",
+            str(source),
+            f"demo@{host}:{name}",
+        ],
+        check=True,
+    )
 
 
 def by_setstat(cluster, source, name):
@@ -87,6 +119,7 @@ def by_setstat(cluster, source, name):
         assert (await sftp.stat(name)).size == len(DATA)
         await sftp.close_handle(handle)
         await sftp.close()
+
     asyncio.run(put())
 
 
@@ -95,12 +128,20 @@ def by_sftp(options):
 
 
 @pytest.mark.promise(1)
-@pytest.mark.parametrize("name, put, keeps_time", [
-    ("plain", by_sftp(""), False), ("preserved", by_sftp("-p"), True), ("synced", by_sftp("-pf"), True),
-    ("setstat", by_setstat, True), ("paramiko", by_paramiko, False), ("legacy-scp", by_scp, True),
-    pytest.param("lftp", by_lftp, False, marks=needs_lftp),
-    pytest.param("rclone", by_rclone, True, marks=needs_rclone)],
-    ids=lambda value: value if isinstance(value, str) else "")
+@pytest.mark.parametrize(
+    "name, put, keeps_time",
+    [
+        ("plain", by_sftp(""), False),
+        ("preserved", by_sftp("-p"), True),
+        ("synced", by_sftp("-pf"), True),
+        ("setstat", by_setstat, True),
+        ("paramiko", by_paramiko, False),
+        ("legacy-scp", by_scp, True),
+        pytest.param("lftp", by_lftp, False, marks=needs_lftp),
+        pytest.param("rclone", by_rclone, True, marks=needs_rclone),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
 def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_time):
     put(shared_cluster, source, name)
     assert entries_of_upload(shared_cluster, name) == 1
@@ -108,8 +149,9 @@ def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_ti
     assert data == DATA and (mtime == 1_000_000_000 or not keeps_time)
 
 
-@pytest.mark.parametrize("size, entries", [(0, 1), (MAX_INLINE_BYTES, 1), (MAX_STAGED_BYTES, 1),
-                                           (MAX_STAGED_BYTES + 1, 2)])
+@pytest.mark.parametrize(
+    "size, entries", [(0, 1), (MAX_INLINE_BYTES, 1), (MAX_STAGED_BYTES, 1), (MAX_STAGED_BYTES + 1, 2)]
+)
 def test_the_file_size_determines_the_number_of_log_entries(shared_cluster, source, size, entries):
     source.write_bytes(data := os.urandom(size))
     shared_cluster.sftp(shared_cluster.names[0], f"put {source} size-{size}-\n")
@@ -137,6 +179,7 @@ def test_a_lost_connection_leaves_a_partial_upload(shared_cluster):
         await asyncio.to_thread(wait_for, "the partial upload", lambda: shared_cluster.audit("--kind", "partial"))
         assert (await other.stat("cut")).size == len(DATA)
         await other.close()
+
     asyncio.run(scenario())
 
 
@@ -154,6 +197,7 @@ def test_an_upload_that_stays_open_is_audited_and_blocks_an_exclusive_create(lon
         await one.close_handle(handle)
         assert await other.read_all("slow") == b"first second"
         await asyncio.gather(one.close(), other.close())
+
     asyncio.run(scenario())
     assert entries_of_upload(lone, "slow") == 2
 

@@ -43,12 +43,34 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
         return json_of(lone, "event", "list", "--failed")
 
     lone.run("retention", "set", "/demo", "--versions", "1", "--trash", "1d")
-    sftp("mkdir out", "put good out/event.csv", "put good out/whole.csv", "put good a.doc", "put good copy", "put file",
-         "put version a", "put good a", "put trash bin-1", "put whole bin-2", "rm bin-1", "rm bin-2")
+    sftp(
+        "mkdir out",
+        "put good out/event.csv",
+        "put good out/whole.csv",
+        "put good a.doc",
+        "put good copy",
+        "put file",
+        "put version a",
+        "put good a",
+        "put trash bin-1",
+        "put whole bin-2",
+        "rm bin-1",
+        "rm bin-2",
+    )
     lone.run("rule", "add", "pass", "--on", "upload", "--names", "*.csv", "--attempts", "1", "--do", "copy to=out/")
     lone.run("config", "set", "rules.allowed_hosts", scanner)
-    lone.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--hold",
-             "--do", f"icap url=icap://{scanner}/scan")
+    lone.run(
+        "rule",
+        "add",
+        "scan",
+        "--on",
+        "inspect",
+        "--names",
+        "*.doc",
+        "--hold",
+        "--do",
+        f"icap url=icap://{scanner}/scan",
+    )
     sftp("put held a.doc")  # in a session of its own, because it would delay the session's events
     sftp("put event event.csv", "put whole whole.csv")
     wait_for("both events to fail", lambda: len(failed()) == 2)
@@ -60,8 +82,13 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
 
     rows = json_of(lone, "file", "list", "--damaged", code=1)
     assert [(row["kind"], row["path"].split()[0], row["health"]) for row in rows] == [
-        ("file", "/file", "lost"), ("version", "/a", "lost"), ("trash", "/bin-1", "lost"), ("held", "/a.doc", "lost"),
-        ("file", "/event.csv", "lost"), ("event", "/event.csv", "lost")]
+        ("file", "/file", "lost"),
+        ("version", "/a", "lost"),
+        ("trash", "/bin-1", "lost"),
+        ("held", "/a.doc", "lost"),
+        ("file", "/event.csv", "lost"),
+        ("event", "/event.csv", "lost"),
+    ]
     held, event = str(rows[3]["id"]), str(rows[5]["id"])
     report = lone.run("check", "sync", check=False)
     assert report.returncode == 1 and "5 of them lack copies" in report.stdout.decode()
@@ -70,8 +97,10 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
 
     assert f"pending file {held} is lost" in refusal("inspection", "release", held)
     lone.run("rule", "set", "scan", "--names", "*.exe")
-    wait_for("the held file to stay held",
-             lambda: f"held file {held} is lost" in json_of(lone, "inspection", "list")[0]["error"])
+    wait_for(
+        "the held file to stay held",
+        lambda: f"held file {held} is lost" in json_of(lone, "inspection", "list")[0]["error"],
+    )
     assert "of /demo/a is lost" in refusal("file", "restore", "/demo/a", "--overwrite")
     assert "of /demo/bin-1 is lost" in refusal("file", "restore", "/demo", "--all")
     assert f"event {event} is lost" in refusal("event", "retry", event)
@@ -82,7 +111,13 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
     sftp("rename file renamed")
     wait_for("the move to fail without further attempts", lambda: len(failed()) == 2)
     assert "the content of /demo/renamed is lost" in str(failed()[0]["error"])
-    for path, name in (("a.doc", "good"), ("a", "good"), ("copy", "good"), ("out/event.csv", "good"),
-                       ("out/whole.csv", "whole"), ("bin-2", "whole")):
+    for path, name in (
+        ("a.doc", "good"),
+        ("a", "good"),
+        ("copy", "good"),
+        ("out/event.csv", "good"),
+        ("out/whole.csv", "whole"),
+        ("bin-2", "whole"),
+    ):
         sftp(f"get {path} got")
         assert (tmp_path / "got").read_bytes() == data[name], path

@@ -31,8 +31,12 @@ are passed on) and what one session may (16 MiB), with some air. The file is lar
 def begun(cluster: Cluster, name: str, command: str, target: str, speed_mbyte: int) -> subprocess.Popen[bytes]:
     """A transfer of `target` through this node that is in progress at this speed."""
     before = len(cluster.audit("--path", target, "--kind", "open"))
-    client = subprocess.Popen(cluster.sftp_command(name, "-l", str(speed_mbyte * 8000)), stdin=subprocess.PIPE,
-                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    client = subprocess.Popen(
+        cluster.sftp_command(name, "-l", str(speed_mbyte * 8000)),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+    )
     assert client.stdin
     client.stdin.write(f"{command}\n".encode())
     client.stdin.close()
@@ -64,7 +68,8 @@ def forget_peak(pid: int) -> None:
 
 @pytest.mark.timed
 def test_a_hung_owner_is_routed_around_and_gets_its_copies_although_every_node_is_killed(
-        cluster: Cluster, tmp_path: Path) -> None:
+    cluster: Cluster, tmp_path: Path
+) -> None:
     cluster.store_plain()
     content = os.urandom(40 * MIB + 12345)
     (tmp_path / "s").write_bytes(content)

@@ -36,6 +36,7 @@ def settled(cluster: Cluster) -> int:
         if now != seen[0]:
             seen[:] = [now, time.monotonic()]
         return time.monotonic() - seen[1] > QUIET_S
+
     wait_for("a quiet log", look)
     return int(seen[0])
 
@@ -98,8 +99,9 @@ def test_relaxed_opens_are_recorded_within_a_second_and_survive_their_reader(rel
         wait_for("the record everywhere", lambda name=name: opens_of(relaxed, "/relaxed-1", name))  # type: ignore[misc]
     (record,) = opens_of(relaxed, "/relaxed-1")
     assert record["outcome"].startswith("ok, as of index ") and record["size"] == 7
-    (end,) = wait_for("the end of the read", lambda: [
-        r for r in relaxed.audit("--kind", "read_end") if r["path"] == "/relaxed-1"])
+    (end,) = wait_for(
+        "the end of the read", lambda: [r for r in relaxed.audit("--kind", "read_end") if r["path"] == "/relaxed-1"]
+    )
     assert end["outcome"] == "ok" and end["index"] >= record["index"]
 
 
@@ -120,8 +122,10 @@ def test_the_setting_is_switched_while_sessions_read(cluster: Cluster) -> None:
     def switch(value: str, readers: int) -> None:
         cluster.run("config", "set", "audit.opens", value)
         before = [answered[number] for number in range(readers)]
-        wait_for(f"opens of each reader with {value!r}", lambda: all(
-            answered[number] >= count + 3 for number, count in enumerate(before)))
+        wait_for(
+            f"opens of each reader with {value!r}",
+            lambda: all(answered[number] >= count + 3 for number, count in enumerate(before)),
+        )
 
     async def play() -> None:
         sftp = await connect(cluster, cluster.names[0])
@@ -176,12 +180,13 @@ def test_a_killed_node_loses_no_more_than_its_last_second(relaxed: Cluster, tmp_
     found = opens_of(relaxed, "/kept", other)
     assert early <= len(found) <= len(answered_at)
     assert len({(r["index"], r["hash"]) for r in found}) == len(found)
-    oldest_lost_at = min(answered_at[len(found):], default=killed_at)
+    oldest_lost_at = min(answered_at[len(found) :], default=killed_at)
     tiers.assert_within(killed_at - oldest_lost_at, 1.0, "the age of the oldest open that was lost")
 
 
 def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(shared_cluster: Cluster) -> None:
     """Else a long session would come to its limit of open files."""
+
     def still_open() -> int:
         with closing(open_reader(str(DataDir(shared_cluster.node("n1")["data_dir"]).state))) as state:
             return state.execute("SELECT count(*) FROM uploads WHERE name = ?", (b"released",)).fetchone()[0]
@@ -194,4 +199,5 @@ def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(shared_
         await sftp.close_handle(handle)
         await asyncio.to_thread(wait_for, "its end", lambda: not still_open())
         await sftp.close()
+
     asyncio.run(main())

@@ -56,8 +56,10 @@ def test_space_reclamation_resumes_after_the_node_is_killed(cluster: Cluster, tm
     full = on_disk(cluster)
     assert min(full) >= FILES * FILE_BYTES
     cluster.sftp(one, "rm again/many/??[1-9]\n")
-    wait_as_promised("space begins to come back", lambda: any(
-        now < then - FILES // 10 * MIB for now, then in zip(on_disk(cluster), full, strict=True)))
+    wait_as_promised(
+        "space begins to come back",
+        lambda: any(now < then - FILES // 10 * MIB for now, then in zip(on_disk(cluster), full, strict=True)),
+    )
     cluster.kill(two)
     cluster.restart(two)
     cluster.wait_ready(two)
@@ -72,5 +74,9 @@ def test_space_reclamation_resumes_after_the_node_is_killed(cluster: Cluster, tm
     cluster.run("gc", "cancel")
     audited = json.loads(cluster.run("gc", "audit", "-o", "json").stdout)["members"]
     assert [(row["name"], row["disagreements"]) for row in audited if row["audited"]] == [(n, 0) for n in cluster.names]
-    wait_for("the queues to be empty", lambda: not any(
-        row["queued"] for row in json.loads(cluster.run("gc", "status", "-o", "json").stdout)["members"]))
+    wait_for(
+        "the queues to be empty",
+        lambda: (
+            not any(row["queued"] for row in json.loads(cluster.run("gc", "status", "-o", "json").stdout)["members"])
+        ),
+    )

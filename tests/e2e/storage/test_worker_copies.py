@@ -18,6 +18,7 @@ CHUNKS = 24
 
 def stored(cluster: Cluster, name: str, pattern: str = "*.seg") -> set[bytes]:
     """Returns the ids of the full chunks in these segments."""
+
     def ids_in(path: Path) -> list[bytes]:
         with open(path, "rb") as file:
             salt = format.parse_segment_header(file.read(format.SEGMENT_HEADER), path.name) or b""

@@ -34,12 +34,18 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
     five.sftp("n2", f"put {tmp_path}/large large\nput {tmp_path}/small small")
 
     def spread() -> bool:
-        return all({ZONES[name] for name in holders} == {"a", "b", "c"} for file in content
-                   for holders in chunks(five.folder / "n1", f"/demo/{file}"))
+        return all(
+            {ZONES[name] for name in holders} == {"a", "b", "c"}
+            for file in content
+            for holders in chunks(five.folder / "n1", f"/demo/{file}")
+        )
 
     wait_for("a copy of every chunk in each zone", spread, 60)
-    told = wait_for("all zones to be safe to lose", lambda: [
-        zone for zone in five.status()["zones"] if zone["can_lose"]][2:] and five.status()["zones"], 60)
+    told = wait_for(
+        "all zones to be safe to lose",
+        lambda: [zone for zone in five.status()["zones"] if zone["can_lose"]][2:] and five.status()["zones"],
+        60,
+    )
     assert [zone["members"] for zone in told] == [["n1", "n2"], ["n3", "n4"], ["n5"]]
     five.kill("n1", "n2")
     five.settle()
@@ -80,7 +86,11 @@ def test_a_new_member_receives_existing_chunks_according_to_its_weight(hosts: Ho
     hosts.start(fourth)
     hosts.settle(*three, fourth)
     assert {m["name"]: m["zone"] for m in hosts.members(first)} == {
-        "n1": "rack-1", "n2": "rack-2", "n3": "rack-3", "n4": "rack-1"}
+        "n1": "rack-1",
+        "n2": "rack-2",
+        "n3": "rack-3",
+        "n4": "rack-1",
+    }
     share = wait_for("its share", lambda: stored_by("n4"))
     # Of its zone's copies it has half, give or take six deviations.
     assert 1 <= share <= 39 and stored_by("n1") == 40 - share and stored_by("n2") == stored_by("n3") == 40

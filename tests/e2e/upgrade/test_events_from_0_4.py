@@ -14,10 +14,23 @@ from tests.support.rules.recording_partner import recording_partner
 __all__ = ["old"]
 
 pytestmark = needs_release(RELEASED_0_4)
-NEW_SETTINGS = ("--order sender", "--results private", "--batch-marker *.done", "--batch-schedule 'every 1h'",
-                "--on-failure 'move to=errors/'", "--do 'convert newline=lf'", "--do 'copy to={{ext}}/'")
-NEW_COMMANDS = ("connection pause bank", "connection set bank --parallel 1", "rule run send /demo", "event close 1",
-                "member failures ignore n2", *(f"rule set prices {setting}" for setting in NEW_SETTINGS))
+NEW_SETTINGS = (
+    "--order sender",
+    "--results private",
+    "--batch-marker *.done",
+    "--batch-schedule 'every 1h'",
+    "--on-failure 'move to=errors/'",
+    "--do 'convert newline=lf'",
+    "--do 'copy to={{ext}}/'",
+)
+NEW_COMMANDS = (
+    "connection pause bank",
+    "connection set bank --parallel 1",
+    "rule run send /demo",
+    "event close 1",
+    "member failures ignore n2",
+    *(f"rule set prices {setting}" for setting in NEW_SETTINGS),
+)
 
 
 def test_unfinished_events_of_0_4_0_are_delivered_in_order_and_spare_a_correction(old, tmp_path):

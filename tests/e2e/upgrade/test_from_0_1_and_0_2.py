@@ -49,7 +49,7 @@ def upgrade(cluster, name, end, wanted, tmp_path):
     """Upgrades the next member and adds a file through it. Every node must then serve all of `wanted`."""
     restart(cluster, name, end)
     position = cluster.names.index(name)
-    assert_versions(cluster, cluster.names[:position + 1])
+    assert_versions(cluster, cluster.names[: position + 1])
     cluster.sftp(name, f"put {tmp_path}/large d/{name}\n")
     wanted[name] = FILES["large"]
     assert all(fetched(cluster, node, tmp_path) == wanted for node in cluster.names)
@@ -79,8 +79,21 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
         (tmp_path / name).write_bytes(data)
     (tmp_path / "key").write_bytes(gpg("-a --export"))
     push, server = push_to_itself(old, "partner/")
-    old.run("rule", "add", "send", "--on", "upload", "--names", "small", "--attempts", "1",
-            "--do", f"encrypt key=@{tmp_path}/key to=/demo/encrypted", "--do", push)
+    old.run(
+        "rule",
+        "add",
+        "send",
+        "--on",
+        "upload",
+        "--names",
+        "small",
+        "--attempts",
+        "1",
+        "--do",
+        f"encrypt key=@{tmp_path}/key to=/demo/encrypted",
+        "--do",
+        push,
+    )
     old.sftp("n1", f"lcd {tmp_path}\nmkdir d\ncd d\nput empty\nput small\nput large\n")
     assert events(old, "send", "failed")[0]["actions_done"] == 1, "the server is not allowed yet"
     records, wanted = old.run("audit", "export").stdout, dict(FILES)
@@ -106,8 +119,11 @@ def test_data_of_the_first_release_stays_intact_during_and_after_the_upgrade(old
     old.start_release(RELEASED, NODES)
     for name, data in (FILES | {"refuse": os.urandom(REFUSE_BYTES)}).items():
         (tmp_path / name).write_bytes(data)
-    old.sftp("n1", f"lcd {tmp_path}\nput refuse\nmkdir d\ncd d\nput empty\nput small\nput large\n"
-                   "ln -s small link\nln large twin\n")
+    old.sftp(
+        "n1",
+        f"lcd {tmp_path}\nput refuse\nmkdir d\ncd d\nput empty\nput small\nput large\n"
+        "ln -s small link\nln large twin\n",
+    )
     old.run("user", "add", "anna", "--password-stdin", "--quota", "1GiB", input="qm²x gehµeim\n".encode())
     wanted = FILES | {"link": FILES["small"], "twin": FILES["large"]}
     records = old.run("audit", "export").stdout

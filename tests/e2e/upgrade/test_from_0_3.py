@@ -115,7 +115,7 @@ def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_part
         site.backups.json("run", "t")
         (exported := tmp_path / "cluster.yaml").write_bytes(old.run("export").stdout)
         records = old.run("audit", "export").stdout
-    snapshot, = site.backups.json("list", "t")["snapshots"]
+    (snapshot,) = site.backups.json("list", "t")["snapshots"]
 
     for name, end, used in zip(old.names[:2], ENDS[:2], ("n1", "n3"), strict=True):  # a new member, then an old one
         restart(old, name, end)
@@ -130,8 +130,10 @@ def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_part
     site.use("n3")
     assert site.http("GET", f"{site.share}/files", "n2", PASSWORD).status_code == 410
     assert site.file("GET", "partners/acme/outside").status_code == 403
-    wait_for("the report of the blocked link",
-             lambda: b"/:partners/acme/outside" in old.run("file", "list", "--blocked-symlinks").stdout)
+    wait_for(
+        "the report of the blocked link",
+        lambda: b"/:partners/acme/outside" in old.run("file", "list", "--blocked-symlinks").stdout,
+    )
     old.run("file", "restore", f"/demo/{site.uses}.once")  # the old rule has got the default period
     assert site.file("GET", f"{site.uses}.once").content == b"invoice"
     assert site.jobs.published("bank") == digests(site.pulled)

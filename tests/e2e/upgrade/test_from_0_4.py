@@ -76,8 +76,17 @@ class Installation:
     def _send_from_a_shared_root(self):
         """Makes the requests of the Send page of 0.4.0. Returns the paths of a mailed link and of a request link."""
         run = self.cluster.run
-        run("user", "add", "clerk", "--password-stdin", "--protocols", "all", "--links", "share,request",
-            input=PASSWORD.encode())
+        run(
+            "user",
+            "add",
+            "clerk",
+            "--password-stdin",
+            "--protocols",
+            "all",
+            "--links",
+            "share,request",
+            input=PASSWORD.encode(),
+        )
         self.call("POST", "folders", {"name": "prices"})
         for user, at in (("clerk", "/"), ("demo", "/prices")):
             run("folder", "grant", "prices", "--user", user, "--at", at, "--rights", "all")
@@ -107,8 +116,17 @@ class Installation:
     def _wait_for_mail_queue(self):
         """Waits until only the messages that the mail server defers are queued, and each has been attempted."""
         client = Client(self.cluster.node("n1")["data_dir"], None)
-        wait_for("the mail queue", lambda: [True] * len(self.mailbox.replies) == [
-            event["attempts"] > 0 for event in client.get("/api/v1/events")["events"] if event["state"] != "done"])
+        wait_for(
+            "the mail queue",
+            lambda: (
+                [True] * len(self.mailbox.replies)
+                == [
+                    event["attempts"] > 0
+                    for event in client.get("/api/v1/events")["events"]
+                    if event["state"] != "done"
+                ]
+            ),
+        )
 
     def restart_gateway(self, version):
         self.gateway.kill()
@@ -139,6 +157,7 @@ class Installation:
 
     def _renew_certificate(self, node):
         """Pebble validates through the gateway."""
+
         def served():
             return {serial(self.cluster, name, self.ca) for name in self.cluster.names}
 
@@ -209,9 +228,23 @@ def assert_backup_is_restored(site, hosts, files):
     site.cluster.destroy()
     site.gateway.kill()  # otherwise it would still expect the lost members, and refuse another cluster
     site.gateway.spawn()
-    host = hosts._made("restored", hosts.run(
-        "restore", "--from", *site.backups.where, "--data-dir", str(hosts.folder / "restored"), "--name", "restored",
-        "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *ports))
+    host = hosts._made(
+        "restored",
+        hosts.run(
+            "restore",
+            "--from",
+            *site.backups.where,
+            "--data-dir",
+            str(hosts.folder / "restored"),
+            "--name",
+            "restored",
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *ports,
+        ),
+    )
     hosts.start(host)
     hosts.wait_ready(host)
     assert hosts.json(host, "status")["feature_level"] == CURRENT.newest
@@ -262,7 +295,8 @@ def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_featur
     site.sync_deletion()
     wait_for("the report", lambda: all("exposed-sendings" in kinds for kinds in old.attention()))
     assert listed(old, "link", "exposed") == [
-        {"location": f"/:prices/{name}", "owners": ["clerk"], "readers": "demo"} for name in ("Received", "Sent")]
+        {"location": f"/:prices/{name}", "owners": ["clerk"], "readers": "demo"} for name in ("Received", "Sent")
+    ]
 
     assert Counter(one.to for one in site.mailbox.received) == Counter(map(address_of, [*site.users, "lawyer"]))
     assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []

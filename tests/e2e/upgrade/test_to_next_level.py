@@ -71,7 +71,8 @@ def level(cluster: Cluster, name: str) -> int:
 
 @pytest.mark.timed
 def test_members_are_upgraded_one_by_one_under_load(
-        cluster: ForkedCluster, newer: dict[str, str], hosts: Hosts, tmp_path: Path) -> None:
+    cluster: ForkedCluster, newer: dict[str, str], hosts: Hosts, tmp_path: Path
+) -> None:
     cluster.unpin()  # sessions are relayed between the versions, and to members that are about to stop
     source = tmp_path / "s"
     source.write_bytes(b"x" * 5000)

@@ -29,6 +29,7 @@ def site(tmp_path: Path) -> Site:
 
 async def invite(site: Site, actor: str = "root", **body: Any) -> dict[str, Any]:
     """Returns the report, after checking that its preview changed nothing and had the same results."""
+
     async def ask(**more: Any) -> Any:
         return await site.operations[-1].handler(Call({}, {}, body | more, Caller(actor, ""), None))
 
@@ -47,18 +48,27 @@ def addresses(count: int) -> str:
     return "\n".join(f"p{number}@example.org" for number in range(count))
 
 
-@pytest.mark.parametrize(("text", "name"), [
-    ("E-Mail\r\na@example.org\r\n\r\na@example.org", "a@example.org"), ('"Lee, A" <a@example.org>;', "a@example.org"),
-    ("First name,Last name,Email\nAnn,Lee,a@example.org", "a@example.org"), ("sep=;\nacme;a@example.org;;\n;;", "acme"),
-    ("Email;Company\na@example.org;Acme\n#b@example.org;Beta", "a@example.org"),
-    ("acme\ta@example.org", "acme"), ("\ufeffLogin;Mail;Firma\nacme;a@example.org;Acme", "acme")])
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("E-Mail\r\na@example.org\r\n\r\na@example.org", "a@example.org"),
+        ('"Lee, A" <a@example.org>;', "a@example.org"),
+        ("First name,Last name,Email\nAnn,Lee,a@example.org", "a@example.org"),
+        ("sep=;\nacme;a@example.org;;\n;;", "acme"),
+        ("Email;Company\na@example.org;Acme\n#b@example.org;Beta", "a@example.org"),
+        ("acme\ta@example.org", "acme"),
+        ("\ufeffLogin;Mail;Firma\nacme;a@example.org;Acme", "acme"),
+    ],
+)
 def test_a_list_has_addresses_or_pairs_or_a_header(text: str, name: str) -> None:
     assert {one.name: one.fields["email"] for one in read_invitees(text, ()).users.values()} == {name: "a@example.org"}
 
 
 async def test_each_row_has_its_own_result_and_a_repeat_changes_nothing(site: Site) -> None:
-    text = ("user,email,group\nacme,=x@example.org,\nsilent,,\nann,ann@example.org,\nnewcomer,other@example.org,\n"
-            "lost,l@example.org,typo\n")
+    text = (
+        "user,email,group\nacme,=x@example.org,\nsilent,,\nann,ann@example.org,\nnewcomer,other@example.org,\n"
+        "lost,l@example.org,typo\n"
+    )
     report = await invite(site, list=text, group="partners", protocols="sftp")
     assert results(report) == ["+mail", "+link", "skipped", "failed", "failed"]
     assert "'=x@example.org" in report["csv"] and report["rows"][1]["url"] in report["csv"]
@@ -111,10 +121,15 @@ async def test_a_repeat_completes_a_request_that_was_cut_short(site: Site, monke
 
 async def test_a_bad_request_changes_nothing(site: Site) -> None:
     applied = site.machine.applied
-    for body, error in (({}, "give either"), ({"list": "a@example.org\nnonsense"}, "line 2"), ({"list": ""}, "empty"),
-                        ({"list": "user,password\na,secret"}, "has passwords"), ({"group": "typo"}, "no group"),
-                        ({"list": "a@example.org", "ttl": "31d"}, "30d"),
-                        ({"list": "a@example.org", "protocols": "gopher"}, "protocols")):
+    for body, error in (
+        ({}, "give either"),
+        ({"list": "a@example.org\nnonsense"}, "line 2"),
+        ({"list": ""}, "empty"),
+        ({"list": "user,password\na,secret"}, "has passwords"),
+        ({"group": "typo"}, "no group"),
+        ({"list": "a@example.org", "ttl": "31d"}, "30d"),
+        ({"list": "a@example.org", "protocols": "gopher"}, "protocols"),
+    ):
         assert error in (await site.api.refused("POST", PATH, body))[1]
     assert site.machine.applied == applied
 

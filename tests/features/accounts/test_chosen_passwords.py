@@ -60,7 +60,8 @@ async def test_only_the_general_policy_restricts_administrators(tmp_path: Path) 
     assert all("at least 16" in chosen_password_problem(options, "ann", "x" * length) for length in (1, 15))
     assert password_requirements(options, "ann") == (
         "Use at least 16 characters. Use at least 2 of these: lowercase letters, uppercase letters, digits, other "
-        "characters. Do not include your user name.")
+        "characters. Do not include your user name."
+    )
 
 
 async def test_an_upgraded_cluster_warns_from_level_14_until_an_administrator_decides(tmp_path: Path) -> None:
@@ -68,9 +69,13 @@ async def test_an_upgraded_cluster_warns_from_level_14_until_an_administrator_de
     assert minimum_and_warning(cluster) == (1, False) and not cluster.apply(c.ConfigSet(CHOSEN_LENGTH_KEY, "12")).ok
     (entry,) = attention(upgraded(cluster).machine)
     assert entry.command == f"raftmft config set {CHOSEN_LENGTH_KEY} 12"
-    for key, value, expected in ((CHOSEN_LENGTH_KEY, "12", (12, False)), (CHOSEN_LENGTH_KEY, "1", (1, False)),
-                                 (CHOSEN_LENGTH_KEY, "", (1, True)), (LENGTH_KEY, "11", (11, True)),
-                                 (LENGTH_KEY, "12", (12, False))):
+    for key, value, expected in (
+        (CHOSEN_LENGTH_KEY, "12", (12, False)),
+        (CHOSEN_LENGTH_KEY, "1", (1, False)),
+        (CHOSEN_LENGTH_KEY, "", (1, True)),
+        (LENGTH_KEY, "11", (11, True)),
+        (LENGTH_KEY, "12", (12, False)),
+    ):
         cluster.ok(c.ConfigSet(key, value))
         assert minimum_and_warning(cluster) == expected
 

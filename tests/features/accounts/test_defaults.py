@@ -34,8 +34,10 @@ async def test_effective_settings_have_their_origin_and_defaults_are_not_exporte
     cluster = Cluster(tmp_path)
     await cluster.apply_file(FILE)
     await cluster.do("PATCH", "/defaults", totp_required=True, trash_s=60)
-    for user, expected in {"ann": [("totp_required", True, "cluster"), ("trash_s", 7200, "group staff")],
-                           "exempt": [("totp_exempt", True, "user"), ("trash_s", 60, "cluster")]}.items():
+    for user, expected in {
+        "ann": [("totp_required", True, "cluster"), ("trash_s", 7200, "group staff")],
+        "exempt": [("totp_exempt", True, "user"), ("trash_s", 60, "cluster")],
+    }.items():
         limits = (await cluster.do("GET", f"/users/{user}/effective"))["limits"]
         assert [tuple(one.values()) for one in limits if one["limit"] != "protocols"] == expected
     assert "must enroll" in (await cluster.do("POST", "/users", name="new"))["warnings"][0]

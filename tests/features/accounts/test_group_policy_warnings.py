@@ -26,7 +26,8 @@ WARNINGS = [
     "1 user without the protocol https can enroll only by invitation: bob; run raftmft user invite NAME",
     "1 user cannot enroll without a password: eve; run raftmft user invite NAME, or raftmft user totp enable NAME",
     "1 user may have automated SFTP or FTPS clients, which cannot enter codes: bob; exempt those with raftmft user set "
-    "NAME --totp-exempt"]
+    "NAME --totp-exempt",
+]
 
 
 async def prepared(folder: Path) -> Cluster:
@@ -61,8 +62,23 @@ async def test_export_and_apply_keep_an_enrolled_factor_and_its_recovery_codes(t
     machine = cluster.machine
     await cluster.apply_file(FILE % "true")
     ann, sealed = machine.users.get("ann"), await cluster.codes.seal("ann", bytes(20))
-    cluster.ok(c.UserEnroll("id-n1", machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "password", ann.credential,
-                            0, "ticket", 0, "", sealed, 1, tuple(f"{number:064x}" for number in range(10))))
+    cluster.ok(
+        c.UserEnroll(
+            "id-n1",
+            machine.members.epoch("id-n1"),
+            "ann",
+            "192.0.2.1:1",
+            "password",
+            ann.credential,
+            0,
+            "ticket",
+            0,
+            "",
+            sealed,
+            1,
+            tuple(f"{number:064x}" for number in range(10)),
+        )
+    )
     for file in (await cluster.export(), FILE % "true", "users: {ann: {groups: [staff], totp: true}}"):
         await cluster.apply_file(file)
         assert machine.totp.get("ann").sealed == sealed and machine.totp.recovery.count(ann.uid) == 10
@@ -72,8 +88,17 @@ async def test_the_links_that_lack_a_required_protection_are_counted(tmp_path: P
     cluster, file = Cluster(tmp_path), "groups: {staff: {links: share, protocols: https%s}}"
     machine, cluster.now_ms = cluster.machine, now_ms()
     await cluster.apply_file(file % "" + "\nusers: {ann: {groups: [staff]}}")
-    session = cluster.ok(c.ProtocolLogin("id-n1", machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "password",
-                                         machine.users.get("ann").credential, protocol="https"))["session"]
+    session = cluster.ok(
+        c.ProtocolLogin(
+            "id-n1",
+            machine.members.epoch("id-n1"),
+            "ann",
+            "192.0.2.1:1",
+            "password",
+            machine.users.get("ann").credential,
+            protocol="https",
+        )
+    )["session"]
     cluster.ok(c.Mkdir(session, (b"a",), 0o755))
     for token, password_hash in (("0" * 64, ""), ("1" * 64, "$argon2id$hash")):
         cluster.ok(c.ShareLinkCreate(session, "share", (b"a",), token, now_ms() + 3_600_000, password_hash))

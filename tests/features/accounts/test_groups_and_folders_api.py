@@ -1,6 +1,5 @@
 """Groups, folders, documents and managers through the admin API."""
 
-
 import click
 import pytest
 import yaml
@@ -58,9 +57,13 @@ def client_of(world, actor="root", role="admin"):
         return Caller(actor, role)
 
     documents = DocumentsApi(world.state, world, Vault(world.state, world, lambda: bytes(32)))
-    client = Client([*documents.operations(), *(
-        one for area in (UsersApi, SessionsApi, SharingApi) for one in area(world.state, world).operations())],
-        authenticate)
+    client = Client(
+        [
+            *documents.operations(),
+            *(one for area in (UsersApi, SessionsApi, SharingApi) for one in area(world.state, world).operations()),
+        ],
+        authenticate,
+    )
     client.token = "any"
     return client
 
@@ -91,18 +94,31 @@ async def test_apply_describes_each_change_in_words(tmp_path):
     await apply(client)
     assert await apply(client, "users: {no: {expires: 2031-03-01, max_files: 5}, müller: }", prune=True) == [
         "change user no: groups without partners; max_files from none to 5; names from *.csv,!tmp* to none",
-        "remove user 007"]
+        "remove user 007",
+    ]
 
 
-@pytest.mark.parametrize(("text", "says"), [
-    ("user: {}", "no section 'user'"), ("users: [a]", "users must consist"), ("users: {a/b: }", "user name must have"),
-    ("users: {a: {networks: }}", "is empty"),
-    ("users: {a: {quota: 1}}", "the fields are"), ("users: {a: {password: x}}", "--password-stdin"),
-    ("users: {a: {password_hash: secret}}", "password_hash"), ("users: {a: {groups: [x]}}", "group x would not exist"),
-    ("users: {a: {enabled: maybe}}", "true or false"), ("users: {a: {expires: 03/04/2031}}", "can be"),
-    ("users: {a: {hours: 8-9 Europe/Bonn}}", "no time zone"), ("users: {a: {networks: x.example}}", "host names"),
-    ("users: {a: {grants: [{folder: f, rights: fly}]}}", "not a right"), ("options: {replicas: 99}", "must be"),
-    ("users: {a: {grants: [{folder: f, rights: all, at: /..}]}}", "'..'"), ("users: {a: {max_files: -1}}", "whole")])
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("user: {}", "no section 'user'"),
+        ("users: [a]", "users must consist"),
+        ("users: {a/b: }", "user name must have"),
+        ("users: {a: {networks: }}", "is empty"),
+        ("users: {a: {quota: 1}}", "the fields are"),
+        ("users: {a: {password: x}}", "--password-stdin"),
+        ("users: {a: {password_hash: secret}}", "password_hash"),
+        ("users: {a: {groups: [x]}}", "group x would not exist"),
+        ("users: {a: {enabled: maybe}}", "true or false"),
+        ("users: {a: {expires: 03/04/2031}}", "can be"),
+        ("users: {a: {hours: 8-9 Europe/Bonn}}", "no time zone"),
+        ("users: {a: {networks: x.example}}", "host names"),
+        ("users: {a: {grants: [{folder: f, rights: fly}]}}", "not a right"),
+        ("options: {replicas: 99}", "must be"),
+        ("users: {a: {grants: [{folder: f, rights: all, at: /..}]}}", "'..'"),
+        ("users: {a: {max_files: -1}}", "whole"),
+    ],
+)
 async def test_a_wrong_document_gets_a_one_line_error_and_changes_nothing(tmp_path, text, says):
     world, client = cluster(tmp_path)
     status, line = await client.refused("POST", f"{V1}/apply", body(f"folders: {{f: }}\n{text}"))
@@ -120,8 +136,10 @@ async def test_a_rule_for_a_path_goes_to_the_mount_that_the_user_has(tmp_path):
     await apply(client)
     await client.do("POST", f"{V1}/folders/inbox/grants", {"user": "no", "path": "x", "rights": "none"})
     found = [(await client.get(f"{V1}/users/no/effective", path=path))["rules"] for path in ("in/x/y", "/in/y")]
-    assert [(one["rule"], one["rights"], one["groups"]) for one, in found] == [
-        ("/in/x", [], []), ("/in", ["write", "mkdir"], ["partners"])]
+    assert [(one["rule"], one["rights"], one["groups"]) for (one,) in found] == [
+        ("/in/x", [], []),
+        ("/in", ["write", "mkdir"], ["partners"]),
+    ]
 
 
 async def test_managers_and_operators_are_limited_to_the_rights_of_their_roles(tmp_path):
@@ -133,6 +151,8 @@ async def test_managers_and_operators_are_limited_to_the_rights_of_their_roles(t
     await eve.do("POST", f"{V1}/users", {"name": "new"})
     assert [user["name"] for user in (await eve.get(f"{V1}/users", limit=2))["users"]] == ["007", "new"]
     assert await eve.get(f"{V1}/sessions") == {"sessions": []}
-    assert [(await eve.refused("GET", f"{V1}/{route}"))[0] for route in (
-        "users/müller", "users/müller/keys", "users/müller/effective", "folders", "export")] == [404] * 3 + [403] * 2
+    assert [
+        (await eve.refused("GET", f"{V1}/{route}"))[0]
+        for route in ("users/müller", "users/müller/keys", "users/müller/effective", "folders", "export")
+    ] == [404] * 3 + [403] * 2
     assert (await client_of(world, role="operator").refused("POST", f"{V1}/apply", body(FILE)))[0] == 403

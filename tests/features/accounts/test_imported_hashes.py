@@ -24,10 +24,18 @@ def test_a_hash_without_its_digest_is_reported_as_damaged(scheme: str) -> None:
     assert "damaged" in str(problem_of(stored)) and not password_matches(stored, PASSWORD)
 
 
-@pytest.mark.parametrize(("scheme", "cost", "most", "more"), [
-    ("argon2", "m=64", "m=262144", "m=262145"), ("argon2", "t=1", "t=16384", "t=16385"),
-    ("argon2", "p=2", "p=16", "p=17"), ("yescrypt", "j9T", "jDT", "jET"), ("bcrypt", "$04$", "$14$", "$15$"),
-    ("sha256", "=1000", "=1000000", "=1000001"), ("pbkdf2-sha1", "$10$", "$1000000$", "$1000001$")])
+@pytest.mark.parametrize(
+    ("scheme", "cost", "most", "more"),
+    [
+        ("argon2", "m=64", "m=262144", "m=262145"),
+        ("argon2", "t=1", "t=16384", "t=16385"),
+        ("argon2", "p=2", "p=16", "p=17"),
+        ("yescrypt", "j9T", "jDT", "jET"),
+        ("bcrypt", "$04$", "$14$", "$15$"),
+        ("sha256", "=1000", "=1000000", "=1000001"),
+        ("pbkdf2-sha1", "$10$", "$1000000$", "$1000001$"),
+    ],
+)
 def test_each_cost_parameter_of_a_hash_is_limited(scheme: str, cost: str, most: str, more: str) -> None:
     assert problem_of(HASHES[scheme].replace(cost, most)) is None
     assert "too expensive to verify" in str(problem_of(HASHES[scheme].replace(cost, more)))

@@ -63,8 +63,12 @@ async def test_a_paused_cluster_mails_no_invitation(site: Site) -> None:
 
 
 async def test_a_user_who_could_not_sign_in_afterwards_is_refused_with_the_next_step(site: Site) -> None:
-    for fields, advice in (({"protocols": "sftp"}, "--protocols"), ({"expires": "2020-01-01T00:00:00Z"}, "--expires"),
-                           ({"enabled": False}, "user enable"), ({"directory": "corp"}, "LDAP directory corp")):
+    for fields, advice in (
+        ({"protocols": "sftp"}, "--protocols"),
+        ({"expires": "2020-01-01T00:00:00Z"}, "--expires"),
+        ({"enabled": False}, "user enable"),
+        ({"directory": "corp"}, "LDAP directory corp"),
+    ):
         site.change("set", "user", "ann", **fields)
         status, error = await site.api.refused("POST", PATH, {})
         assert status == 409 and advice in error
@@ -86,12 +90,16 @@ async def test_an_older_cluster_asks_for_an_upgrade_and_still_changes_users(tmp_
 
 async def test_tokens_and_their_messages_end_with_changes_of_the_account(site: Site) -> None:
     restore = c.Refound("restore", MEMBERS[0], 5, "another", "first", "k", b"h", b"c")
-    for change in (lambda: site.ok(c.UserSet("ann", "hash")), lambda: site.ok(c.UserSet("ann", enabled=False)),
-                   lambda: site.change("set", "user", "ann", password_hash="other"),
-                   lambda: site.change("set", "user", "ann", enabled=False),
-                   lambda: site.change("set", "user", "ann", directory="corp"),
-                   lambda: site.change("set", "user", "ann", email="other@example.org"),
-                   lambda: site.ok(c.UserInvitationWithdraw("ann")), lambda: site.ok(c.UserRemove("ann"))):
+    for change in (
+        lambda: site.ok(c.UserSet("ann", "hash")),
+        lambda: site.ok(c.UserSet("ann", enabled=False)),
+        lambda: site.change("set", "user", "ann", password_hash="other"),
+        lambda: site.change("set", "user", "ann", enabled=False),
+        lambda: site.change("set", "user", "ann", directory="corp"),
+        lambda: site.change("set", "user", "ann", email="other@example.org"),
+        lambda: site.ok(c.UserInvitationWithdraw("ann")),
+        lambda: site.ok(c.UserRemove("ann")),
+    ):
         site.change("set", "user", "ann", email="ann@example.org", directory="", enabled=True)
         await site.invite()
         await site.invite()

@@ -45,11 +45,13 @@ async def test_a_refusal_has_its_true_cause_and_a_count(node):
         refuse(node, name, "unknown user")
     refuse(node, "bob", count=2)
     refuse(node, "bob", count=3)
-    assert {(one["user"], one["name_sent"], one["cause"], one["count"])
-            for one in (await node.api.get(REFUSED))["refusals"]} == {
+    assert {
+        (one["user"], one["name_sent"], one["cause"], one["count"]) for one in (await node.api.get(REFUSED))["refusals"]
+    } == {
         ("bob", "BOB", "the user name was in the wrong letter case", 1),
         ("bob", "Bob@example.com", "the client sent the email address instead of the user name", 1),
-        ("bob", None, "the client sent a password, but the user had none", 5)}
+        ("bob", None, "the client sent a password, but the user had none", 5),
+    }
 
 
 async def test_refusals_are_bounded_expire_and_end_with_their_account(node):
@@ -91,7 +93,9 @@ async def test_refusals_follow_a_renamed_account(node):
     node.ok(c.UserAdd("ann"))
     assert not (await node.api.get(CHECK))["refusals"]
     assert {one["cause"] for one in (await node.api.get(REFUSED, user="anna"))["refusals"]} == {
-        "wrong password", "the client sent a former name of the user"}
+        "wrong password",
+        "the client sent a former name of the user",
+    }
 
 
 async def test_a_manager_learns_nothing_about_other_users(node):
@@ -123,7 +127,14 @@ async def test_the_check_gives_every_reason_and_the_user_list_gives_the_main_one
     assert "https_port" in problem()
     node.change("set user ann", enabled=False, expires="2001-01-01T00:00:00Z")
     assert [one["code"] for one in (await node.api.get(CHECK, address="::1"))["reasons"]] == [
-        "disabled", "account-expired", "network", "no-port", "paused", "no-api-key", "protocol"]
+        "disabled",
+        "account-expired",
+        "network",
+        "no-port",
+        "paused",
+        "no-api-key",
+        "protocol",
+    ]
     assert (await node.api.refused("GET", f"{CHECK}?address=office"))[0] == 400
 
 

@@ -24,8 +24,9 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with a key of each type."""
     folder = tmp_path_factory.mktemp("keys")
     for kind, options in TYPES.items():
-        subprocess.run(["ssh-keygen", "-q", "-t", kind, *options, "-N", "", "-C", COMMENT, "-f", folder / kind],
-                       check=True)
+        subprocess.run(
+            ["ssh-keygen", "-q", "-t", kind, *options, "-N", "", "-C", COMMENT, "-f", folder / kind], check=True
+        )
     return folder
 
 
@@ -43,17 +44,24 @@ def wrapped(text: str, width: int = 76) -> str:
 
 
 FORMS: dict[str, Callable[[str], bytes]] = {
-    "as it is": str.encode, "CRLF": lambda text: text.replace("\n", "\r\n").encode(),
-    "BOM": lambda text: text.encode("utf-8-sig"), "UTF-16": lambda text: text.encode("utf-16"),
+    "as it is": str.encode,
+    "CRLF": lambda text: text.replace("\n", "\r\n").encode(),
+    "BOM": lambda text: text.encode("utf-8-sig"),
+    "UTF-16": lambda text: text.encode("utf-16"),
     "UTF-16, no mark": lambda text: text.encode("utf-16-le"),
     "UTF-16BE, no mark": lambda text: text.encode("utf-16-be"),
-    "code page": lambda text: text.encode("cp1252"), "blank lines": lambda text: f"\n\n{text}\n\n".encode(),
-    "wide": lambda text: text.replace(" ", "  ", 2).encode(), "tabs": lambda text: text.replace(" ", "\t", 2).encode(),
-    "hard blanks": lambda text: text.replace(" ", "\u00a0").encode(), "wrapped": lambda text: wrapped(text).encode(),
-    "wrapped at the blank": lambda text: text.replace(" ", "\n", 1).encode(), "wrapped short": lambda text: wrapped(
-        text, 30).encode(), "quoted": lambda text: re.sub("^", "> ", wrapped(text), flags=re.MULTILINE).encode(),
+    "code page": lambda text: text.encode("cp1252"),
+    "blank lines": lambda text: f"\n\n{text}\n\n".encode(),
+    "wide": lambda text: text.replace(" ", "  ", 2).encode(),
+    "tabs": lambda text: text.replace(" ", "\t", 2).encode(),
+    "hard blanks": lambda text: text.replace(" ", "\u00a0").encode(),
+    "wrapped": lambda text: wrapped(text).encode(),
+    "wrapped at the blank": lambda text: text.replace(" ", "\n", 1).encode(),
+    "wrapped short": lambda text: wrapped(text, 30).encode(),
+    "quoted": lambda text: re.sub("^", "> ", wrapped(text), flags=re.MULTILINE).encode(),
     "quoted twice": lambda text: re.sub("^", ">> ", wrapped(text), flags=re.MULTILINE).encode(),
-    "in quotes": lambda text: f'"{text.strip()}"\n'.encode(), "no newline": lambda text: text.strip().encode(),
+    "in quotes": lambda text: f'"{text.strip()}"\n'.encode(),
+    "no newline": lambda text: text.strip().encode(),
     "in a mail": lambda text: f"Hi,\n\nhere is my key:\n\n{wrapped(text)}\n\nRegards,\nJürgen\n".encode(),
 }
 
@@ -70,17 +78,25 @@ def test_rfc4716_pem_and_putty_keys_are_read(keys: Path, kind: str, tmp_path: Pa
     file, ppk = keys / f"{kind}.pub", tmp_path / "key.ppk"
     made = [subprocess.run(["ssh-keygen", "-e", "-m", "RFC4716", "-f", file], check=True, capture_output=True).stdout]
     if kind != "ed25519":  # ssh-keygen writes no PEM of these
-        made.append(subprocess.run(["ssh-keygen", "-e", "-m", "PKCS8", "-f", file], check=True,
-                                   capture_output=True).stdout)
+        made.append(
+            subprocess.run(["ssh-keygen", "-e", "-m", "PKCS8", "-f", file], check=True, capture_output=True).stdout
+        )
     if kind == "rsa":
-        made.append(subprocess.run(["ssh-keygen", "-e", "-m", "PEM", "-f", file], check=True,
-                                   capture_output=True).stdout)
+        made.append(
+            subprocess.run(["ssh-keygen", "-e", "-m", "PEM", "-f", file], check=True, capture_output=True).stdout
+        )
     subprocess.run(["puttygen", keys / kind, "-O", "private", "-o", ppk], check=True)
-    made += [subprocess.run(["puttygen", ppk, "-O", form, "-o", "/dev/stdout"], check=True, capture_output=True).stdout
-             for form in ("public", "public-openssh")]
+    made += [
+        subprocess.run(["puttygen", ppk, "-O", form, "-o", "/dev/stdout"], check=True, capture_output=True).stdout
+        for form in ("public", "public-openssh")
+    ]
     for data in made:
-        for changed in (data, data.replace(b"\n", b"\r\n"), data.decode("utf-8", "replace").encode("utf-16"),
-                        re.sub(rb"(?m)^", b"> ", data)):
+        for changed in (
+            data,
+            data.replace(b"\n", b"\r\n"),
+            data.decode("utf-8", "replace").encode("utf-16"),
+            re.sub(rb"(?m)^", b"> ", data),
+        ):
             assert fingerprints(changed) == [told(file)], changed
 
 
@@ -111,17 +127,22 @@ def test_all_keys_of_an_authorized_keys_file_are_read(keys: Path) -> None:
         read_public_key(text)
 
 
-@pytest.mark.parametrize(("change", "said"), [
-    (lambda line: 'from="10.0.0.0/8"\n' + line, "line 1 is not a public key"),
-    (lambda line: f"{line}ssh-dss {line.split()[1]}", "line 2 is not a public key"),
-    (lambda line: f"{line}\n{line.split()[1]}", "line 3 is not a public key"),
-    (lambda line: line.replace("ssh-ed25519 ", "ssh-ed25519-cert-v01@openssh.com ", 1), "certificate"),
-    (lambda line: "hello\n", "no public key was found"), (lambda line: "", "no public key was found"),
-    (lambda line: "---- BEGIN SSH2 PUBLIC KEY ----\nAAAA\n---- END SSH2 PUBLIC KEY ----", "damaged"),
-    (lambda line: "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", "damaged"),
-])
+@pytest.mark.parametrize(
+    ("change", "said"),
+    [
+        (lambda line: 'from="10.0.0.0/8"\n' + line, "line 1 is not a public key"),
+        (lambda line: f"{line}ssh-dss {line.split()[1]}", "line 2 is not a public key"),
+        (lambda line: f"{line}\n{line.split()[1]}", "line 3 is not a public key"),
+        (lambda line: line.replace("ssh-ed25519 ", "ssh-ed25519-cert-v01@openssh.com ", 1), "certificate"),
+        (lambda line: "hello\n", "no public key was found"),
+        (lambda line: "", "no public key was found"),
+        (lambda line: "---- BEGIN SSH2 PUBLIC KEY ----\nAAAA\n---- END SSH2 PUBLIC KEY ----", "damaged"),
+        (lambda line: "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", "damaged"),
+    ],
+)
 def test_unreadable_keys_and_key_options_are_refused_instead_of_skipped(
-        keys: Path, change: Callable[[str], str], said: str) -> None:
+    keys: Path, change: Callable[[str], str], said: str
+) -> None:
     with pytest.raises(ValueError, match=said) as refusal:
         read_public_keys(change((keys / "ed25519.pub").read_text()))
     assert "\n" not in str(refusal.value)

@@ -30,8 +30,9 @@ def site(folder, level=LEVELS[-1].number):
         world.ok(c.FeatureRaise(number))
     world.ok(c.UserAdd("ann", "old", (KEY,)))
     world.login("ann")
-    return world, Client([*UsersApi(world.state, world).operations(),
-                          *AccountPreviews(world.state, world, ()).operations()])
+    return world, Client(
+        [*UsersApi(world.state, world).operations(), *AccountPreviews(world.state, world, ()).operations()]
+    )
 
 
 def remaining(answer):
@@ -89,8 +90,12 @@ async def test_a_revocation_returns_the_keys_and_says_what_became_of_the_passwor
 
 async def test_a_revocation_lists_the_access_that_it_cannot_end(tmp_path):
     world, client = site(tmp_path)
-    for command in (c.UserCaAdd("staff", key_line(1)), c.UserProviderSet("https://id.example", "client"),
-                    c.UserTotp("ann", b"seed"), change("set user ann", directory="corp", protocols="all")):
+    for command in (
+        c.UserCaAdd("staff", key_line(1)),
+        c.UserProviderSet("https://id.example", "client"),
+        c.UserTotp("ann", b"seed"),
+        change("set user ann", directory="corp", protocols="all"),
+    ):
         world.ok(command)
     assert "LDAP" in (await client.get(PREVIEW, name="ann", new_password="true"))["refusal"]
     answer = await client.do("POST", f"{ANN}/revoke")

@@ -8,7 +8,8 @@ from tests.support.node.document_world import Cluster
 
 
 async def test_apply_keeps_passwords_replaces_keys_and_can_require_a_self_enrolled_second_factor(
-        tmp_path: Path) -> None:
+    tmp_path: Path,
+) -> None:
     cluster, file = Cluster(tmp_path), "users: {ann: {protocols: https%s}}"
     machine = cluster.machine
     await cluster.apply_file(file % "")

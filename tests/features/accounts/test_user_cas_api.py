@@ -19,18 +19,29 @@ async def test_keys_are_given_limits_and_shown_with_them(tmp_path: Path) -> None
     client = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     await client.do("POST", "/api/v1/users", {"name": "ann"})
     keys = "/api/v1/users/ann/keys"
-    for body, says in (({"from": "gate.example.com"}, "host names"), ({"expires": "2001-01-01"}, "expired already"),
-                       ({"expires": "soon"}, "a time like"), ({"from": '::1",restrict,from="::2'}, ""),
-                       *(({"from": nothing}, "from is empty") for nothing in ("", " ", ",", " ; "))):
+    for body, says in (
+        ({"from": "gate.example.com"}, "host names"),
+        ({"expires": "2001-01-01"}, "expired already"),
+        ({"expires": "soon"}, "a time like"),
+        ({"from": '::1",restrict,from="::2'}, ""),
+        *(({"from": nothing}, "from is empty") for nothing in ("", " ", ",", " ; ")),
+    ):
         status, line = await client.refused("POST", keys, {"key": KEY, **body})
         assert status == 400 and says in line
         assert (await client.get(keys))["keys"] == [], "an empty limit must not be none"
-    await client.do("POST", keys, {"key": f"no-pty {KEY}", "from": "[192.0.2.0/24]; !192.0.2.7",
-                                   "expires": "2027-03-01"})
+    await client.do(
+        "POST", keys, {"key": f"no-pty {KEY}", "from": "[192.0.2.0/24]; !192.0.2.7", "expires": "2027-03-01"}
+    )
     (key,) = (await client.get(keys))["keys"]
-    assert key == {"fingerprint": parse_key(KEY)[1], "key": KEY, "from": ["192.0.2.0/24", "!192.0.2.7/32"],
-                   "expires": "2027-03-01T00:00:00.000Z", "type": "ED25519", "bits": 256,
-                   "comment": "".join(KEY.split(" ", 2)[2:])}
+    assert key == {
+        "fingerprint": parse_key(KEY)[1],
+        "key": KEY,
+        "from": ["192.0.2.0/24", "!192.0.2.7/32"],
+        "expires": "2027-03-01T00:00:00.000Z",
+        "type": "ED25519",
+        "bits": 256,
+        "comment": "".join(KEY.split(" ", 2)[2:]),
+    }
 
 
 async def test_authorities_are_added_listed_revoked_and_removed(tmp_path: Path) -> None:
@@ -44,9 +55,18 @@ async def test_authorities_are_added_listed_revoked_and_removed(tmp_path: Path) 
     await client.do("POST", f"{cas}/staff/revoked", {"serial": 7, "lift": True})
     for wrong in ({}, {"serial": 1, "key_id": "x"}, {"serial": 0}, {"key": "x"}):
         assert (await client.refused("POST", f"{cas}/staff/revoked", wrong))[0] == 400
-    assert await client.get(cas) == {"user_cas": [{
-        "name": "staff", "fingerprint": fingerprint, "key": KEY, "since": iso(NOW_MS), "by": LOCAL.actor,
-        "revoked": ["id ann\\u000a\u00e9", f"key {fingerprint}"]}]}
+    assert await client.get(cas) == {
+        "user_cas": [
+            {
+                "name": "staff",
+                "fingerprint": fingerprint,
+                "key": KEY,
+                "since": iso(NOW_MS),
+                "by": LOCAL.actor,
+                "revoked": ["id ann\\u000a\u00e9", f"key {fingerprint}"],
+            }
+        ]
+    }
     await client.do("DELETE", f"{cas}/staff")
     assert await client.get(cas) == {"user_cas": []}
     assert (await client.refused("DELETE", f"{cas}/staff"))[0] == 404

@@ -75,10 +75,16 @@ async def test_a_delay_that_the_ca_asks_for_is_named_only_if_it_exceeds_the_back
     assert ("asked to wait" in health_of(member.acme, False, member.now_ms).problem) == is_the_reason
 
 
-@pytest.mark.parametrize(("name", "fields", "problem"), [
-    ("d.example", {"agree_terms": False}, "again with --agree-terms"), ("d.example", {"ca": ""}, "give --ca-file"),
-    ("d.example", {"eab_kid": ""}, "with --eab-kid and"), ("blocked.example", {}, "(rejectedIdentifier); give only"),
-    ("d.example", {"dns_program": "/opt/other"}, "n1 does not allow this program")])
+@pytest.mark.parametrize(
+    ("name", "fields", "problem"),
+    [
+        ("d.example", {"agree_terms": False}, "again with --agree-terms"),
+        ("d.example", {"ca": ""}, "give --ca-file"),
+        ("d.example", {"eab_kid": ""}, "with --eab-kid and"),
+        ("blocked.example", {}, "(rejectedIdentifier); give only"),
+        ("d.example", {"dns_program": "/opt/other"}, "n1 does not allow this program"),
+    ],
+)
 async def test_a_mistake_is_reported_with_its_next_step(member, name, fields, problem):
     await member.enable(name, **fields)
     assert problem in await member.order()
@@ -88,8 +94,9 @@ async def test_a_wildcard_is_validated_by_dns_and_its_records_are_removed(member
     await member.enable("e.example", "*.e.example", dns_program=str(ca.dns_program))
     assert await member.order() == "" and member.served().covers("files.e.example")
     calls = [line.split() for line in ca.dns_program.with_suffix(".log").read_text().splitlines()[-4:]]
-    assert [call[:2] for call in calls] == [[verb, "_acme-challenge.e.example."]
-                                            for verb in ("present", "present", "cleanup", "cleanup")]
+    assert [call[:2] for call in calls] == [
+        [verb, "_acme-challenge.e.example."] for verb in ("present", "present", "cleanup", "cleanup")
+    ]
 
 
 async def test_after_the_loss_of_the_sealed_keys_a_new_account_orders(member):
@@ -104,9 +111,15 @@ async def test_after_the_loss_of_the_sealed_keys_a_new_account_orders(member):
     assert await member.order() == "" and member.served() and member.acme.account_url != account
 
 
-@pytest.mark.parametrize(("names", "days", "has_its_key", "problem"), [
-    (["a.example"], 0, False, "key does not match"), (["a.example", "b.example"], 0, True, "lacks the name b.example"),
-    (["a.example"], 91, True, "has expired"), (["a.example"], -11, True, "not valid yet")])
+@pytest.mark.parametrize(
+    ("names", "days", "has_its_key", "problem"),
+    [
+        (["a.example"], 0, False, "key does not match"),
+        (["a.example", "b.example"], 0, True, "lacks the name b.example"),
+        (["a.example"], 91, True, "has expired"),
+        (["a.example"], -11, True, "not valid yet"),
+    ],
+)
 def test_a_wrong_certificate_is_not_used(names, days, has_its_key, problem):
     issued = issue(None, "site", "a.example")
     key = issued.key if has_its_key else certificates.new_key("ecdsa")
@@ -115,10 +128,16 @@ def test_a_wrong_certificate_is_not_used(names, days, has_its_key, problem):
     assert caught.value.kind == UNUSABLE
 
 
-@pytest.mark.parametrize(("status", "header", "body", "delay_s"), [
-    (429, "122400", b'{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too\\nmany"}', 122_400),
-    (429, "Fri, 01 Jan 2100 00:00:00 GMT", b"", WEEK_MS / 1000),
-    (429, "", b"<html>", 3600), (503, "999999999", b"[]", WEEK_MS / 1000), (200, "", b'{"newNonce": 1}', 0)])
+@pytest.mark.parametrize(
+    ("status", "header", "body", "delay_s"),
+    [
+        (429, "122400", b'{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too\\nmany"}', 122_400),
+        (429, "Fri, 01 Jan 2100 00:00:00 GMT", b"", WEEK_MS / 1000),
+        (429, "", b"<html>", 3600),
+        (503, "999999999", b"[]", WEEK_MS / 1000),
+        (200, "", b'{"newNonce": 1}', 0),
+    ],
+)
 async def test_any_refusal_is_one_line_with_the_delay_that_the_ca_asks_for(status, header, body, delay_s):
     async def send(*_):
         return Answer(status, {"retry-after": header}, body)
@@ -131,8 +150,11 @@ async def test_any_refusal_is_one_line_with_the_delay_that_the_ca_asks_for(statu
 async def test_polling_continues_despite_a_long_retry_after_and_then_reports_the_cause(autojump_clock):
     async def send(*_):
         times.append(trio.current_time())
-        return Answer(200, {"retry-after": "86400", "replay-nonce": "n"},
-                      b'{"status": "pending", "error": {"detail": "no route"}}')
+        return Answer(
+            200,
+            {"retry-after": "86400", "replay-nonce": "n"},
+            b'{"status": "pending", "error": {"detail": "no route"}}',
+        )
 
     times, client = [], Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     with pytest.raises(AcmeError, match="still pending: no route") as caught:
@@ -180,9 +202,11 @@ async def test_an_order_moves_to_another_member_after_a_local_failure_but_not_a_
 
     await member.enable("m.example", dns_program=str(ca.dns_program))
     member.successor = "id-n2"
-    for owner, name, broken in ((member, "settings", replace(member.settings, commands=())),
-                                (member, "settings", replace(member.settings, proxy=f"http://{ca.server}")),
-                                (member.vault, "open", lacks_the_key)):
+    for owner, name, broken in (
+        (member, "settings", replace(member.settings, commands=())),
+        (member, "settings", replace(member.settings, proxy=f"http://{ca.server}")),
+        (member.vault, "open", lacks_the_key),
+    ):
         with monkeypatch.context() as patch:
             patch.setattr(owner, name, broken)
             assert await member.order() == "" and member.acme.job.member == "id-n2"

@@ -28,7 +28,8 @@ def chain_of(*period_ms):
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
     period = [datetime.fromtimestamp(one / 1000, UTC) for one in period_ms]
     builder = x509.CertificateBuilder(name, name, key.public_key(), 0x80, *period).add_extension(
-        x509.AuthorityKeyIdentifier(b"\xff\xff", None, None), critical=False)
+        x509.AuthorityKeyIdentifier(b"\xff\xff", None, None), critical=False
+    )
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
@@ -96,9 +97,15 @@ async def test_a_revoked_certificate_is_due_at_once_and_its_explanation_is_shown
     assert "see https://ca.example/why" in headline(w.acme, w.now_ms)
 
 
-@pytest.mark.parametrize(("status", "body", "minutes"), [
-    (200, b"<html>", [360]), (404, b"", [360]), (503, b"", [1, 10, 100, 360]),
-    (200, b'{"suggestedWindow": {"start": "2001-01-02T00:00:00Z", "end": "2001-01-01T00:00:00Z"}}', [360])])
+@pytest.mark.parametrize(
+    ("status", "body", "minutes"),
+    [
+        (200, b"<html>", [360]),
+        (404, b"", [360]),
+        (503, b"", [1, 10, 100, 360]),
+        (200, b'{"suggestedWindow": {"start": "2001-01-02T00:00:00Z", "end": "2001-01-01T00:00:00Z"}}', [360]),
+    ],
+)
 async def test_a_broken_answer_keeps_the_schedule_and_is_reported_until_a_good_one(w, status, body, minutes):
     renew_ms, w.answer = w.acme.renew_ms, Answer(status, {}, body)
     await w.poll()
@@ -131,8 +138,12 @@ async def test_a_hanging_order_is_reported_a_day_before_a_six_day_certificate_ex
 
 async def test_a_revoked_certificate_is_reported_while_recent_orders_delay_its_replacement(w):
     period = w.now_ms, w.now_ms + 90 * DAY_MS
-    for command in (c.AcmeRenew(), c.AcmeAssign(2, 1, "id-n1"), c.AcmeSave(2, 1, order_url="order"),
-                    c.AcmeIssued(2, 1, chain_of(*period), *period)):
+    for command in (
+        c.AcmeRenew(),
+        c.AcmeAssign(2, 1, "id-n1"),
+        c.AcmeSave(2, 1, order_url="order"),
+        c.AcmeIssued(2, 1, chain_of(*period), *period),
+    ):
         w.ok(command)
     w.suggest(-2, -1)
     await w.poll()

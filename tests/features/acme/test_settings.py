@@ -47,10 +47,18 @@ async def test_a_profile_is_exported_and_removed_and_needs_the_upgrade(cluster, 
     assert "profile" not in AcmeState.read(cluster.machine.settings).spec
 
 
-@pytest.mark.parametrize(("fields", "error"), [
-    ({"names": ["https://a.example"]}, "not a DNS name"), ({"names": ["192.0.2.1"]}, "no IP address"),
-    ({"names": ["bücher.example"]}, "xn--"), ({"names": ["*.a.example"]}, "only by DNS"), ({"names": []}, "one name"),
-    ({"directory": "http://ca.example/"}, "must look like https"), ({"dns_program": "hook.sh"}, "absolute path")])
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"names": ["https://a.example"]}, "not a DNS name"),
+        ({"names": ["192.0.2.1"]}, "no IP address"),
+        ({"names": ["bücher.example"]}, "xn--"),
+        ({"names": ["*.a.example"]}, "only by DNS"),
+        ({"names": []}, "one name"),
+        ({"directory": "http://ca.example/"}, "must look like https"),
+        ({"dns_program": "hook.sh"}, "absolute path"),
+    ],
+)
 def test_bad_settings_are_refused(fields, error):
     with pytest.raises(ValueError, match=error):
         model.changed({"directory": "https://ca.example/dir"}, model.Acme.read(fields))
@@ -60,14 +68,19 @@ def test_omitted_settings_are_kept_except_those_for_another_ca():
     before = model.changed({}, {"names": ["a.example"], "directory": "https://a/", "agree_terms": True, "eab_kid": "k"})
     assert model.changed(before, {"names": ["b.example"]}) == before | {"names": ["b.example"]}
     assert model.changed(before, {"directory": "https://b/"}) == before | {
-        "directory": "https://b/", "agree_terms": False, "eab_kid": ""}
+        "directory": "https://b/",
+        "agree_terms": False,
+        "eab_kid": "",
+    }
 
 
 async def test_a_host_prefers_its_own_certificate_then_that_of_acme_then_the_clusters(cluster):
     authority, issued, own = make_authority("files"), issue(None, "acme", "b.example"), issue(None, "own", "b.example")
     (cluster.files / "own.pem").write_bytes(own.certificate + own.key)
-    hosts = [CertificateSource(Settings("a", "a", https_port=443, https_certificate=file), DataDir(cluster.files))
-             for file in ("", "own.pem")]
+    hosts = [
+        CertificateSource(Settings("a", "a", https_port=443, https_certificate=file), DataDir(cluster.files))
+        for file in ("", "own.pem")
+    ]
 
     def sources():
         for host in hosts:

@@ -24,20 +24,24 @@ TEXT = b"one\ntwo\n"
 
 
 def signed_with_crlf():
-    return m.multipart("signed; micalg=sha256", m.part(TEXT, "7bit"),
-                       m.signature_part(m.part(TEXT.replace(b"\n", b"\r\n"), "7bit")))
+    return m.multipart(
+        "signed; micalg=sha256", m.part(TEXT, "7bit"), m.signature_part(m.part(TEXT.replace(b"\n", b"\r\n"), "7bit"))
+    )
 
 
 def export(folder, sent, *, has_content=True, mic=None):
     """Receives a message, and exports it with an MDN whose certificate has expired."""
     key, name = key_pair("receiver").key, x509.Name.from_rfc4514_string("CN=expired")
-    expired = x509.CertificateBuilder(name, name, key.public_key(), 1, datetime(2001, 1, 1),
-                                      datetime(2002, 1, 1)).sign(key, SHA256())
+    expired = x509.CertificateBuilder(name, name, key.public_key(), 1, datetime(2001, 1, 1), datetime(2002, 1, 1)).sign(
+        key, SHA256()
+    )
     payload, signed_body, result = m.read(sent)
     part, mdn = result.signed, build_mdn(m.ADDRESS, KeyPair(expired, key), mic=mic or result.mic)
     message = Message(IN, "acme", "US", "THEM", "1@example.com", result.mic, "a\n    false", 0, "", RECEIVED)
-    proofs = (Proof(part.head, part.certificate.public_bytes(Encoding.DER), part.signature, part.canonical),
-              Proof(mdn.to_bytes(), expired.public_bytes(Encoding.DER)))
+    proofs = (
+        Proof(part.head, part.certificate.public_bytes(Encoding.DER), part.signature, part.canonical),
+        Proof(mdn.to_bytes(), expired.public_bytes(Encoding.DER)),
+    )
 
     async def body():
         yield signed_body or payload
@@ -49,9 +53,14 @@ def export(folder, sent, *, has_content=True, mic=None):
     return unpack(folder / "export.zip")
 
 
-FORMS = {"binary": lambda: m.signed(m.part(BINARY)), "empty": lambda: m.signed(m.part(b"")),
-         "base64": lambda: m.signed(m.part(BINARY, "base64")), "opaque": lambda: m.opaque(m.part(BINARY)),
-         "compressed": lambda: m.signed(m.compressed(m.part(BINARY))), "canonical": signed_with_crlf}
+FORMS = {
+    "binary": lambda: m.signed(m.part(BINARY)),
+    "empty": lambda: m.signed(m.part(b"")),
+    "base64": lambda: m.signed(m.part(BINARY, "base64")),
+    "opaque": lambda: m.opaque(m.part(BINARY)),
+    "compressed": lambda: m.signed(m.compressed(m.part(BINARY))),
+    "canonical": signed_with_crlf,
+}
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -35,10 +35,19 @@ def test_the_partners_own_certificate_is_found_in_every_form(openssl):
     own, der = openssl("x509 -in own.crt"), openssl("x509 -in own.crt -outform DER")
     chains = itertools.permutations([own, openssl("x509 -in sub.crt"), openssl("x509 -in root.crt")])
     bundle = "crl2pkcs7 -nocrl -certfile root.crt -certfile own.crt"
-    for data in (der, *map(b"".join, chains), openssl(bundle), openssl(f"{bundle} -outform DER"),
-                 openssl(bundle).replace(b"PKCS7", b"CERTIFICATE"), openssl("x509 -in own.crt -text"), own + own,
-                 own.decode().encode("utf-16"), own.replace(b"\n", b" "), base64.encodebytes(der),
-                 textwrap.indent(own.decode(), "> ").encode()):
+    for data in (
+        der,
+        *map(b"".join, chains),
+        openssl(bundle),
+        openssl(f"{bundle} -outform DER"),
+        openssl(bundle).replace(b"PKCS7", b"CERTIFICATE"),
+        openssl("x509 -in own.crt -text"),
+        own + own,
+        own.decode().encode("utf-16"),
+        own.replace(b"\n", b" "),
+        base64.encodebytes(der),
+        textwrap.indent(own.decode(), "> ").encode(),
+    ):
         assert leaf_certificates(sent(data)) == [(der, "both")]
 
 
@@ -51,14 +60,21 @@ def test_a_ca_is_not_taken_for_the_partner(openssl):
 
 
 def test_separate_certificates_declare_their_usage(openssl):
-    data = b"".join(openssl(f"{ISSUE} -key own.key -addext keyUsage={usage}")
-                    for usage in ("digitalSignature", "keyEncipherment")) + openssl(f"{ISSUE} -key sub.key")
+    data = b"".join(
+        openssl(f"{ISSUE} -key own.key -addext keyUsage={usage}") for usage in ("digitalSignature", "keyEncipherment")
+    ) + openssl(f"{ISSUE} -key sub.key")
     assert [usage for _, usage in leaf_certificates(sent(data))] == ["signing", "encryption", "signing"]
 
 
-@pytest.mark.parametrize("line", [
-    "pkey -in own.key", "pkey -in own.key -outform DER", "pkey -in own.key -aes128 -passout pass:pä",
-    "rsa -in own.key -traditional -des3 -passout pass:pä"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "pkey -in own.key",
+        "pkey -in own.key -outform DER",
+        "pkey -in own.key -aes128 -passout pass:pä",
+        "rsa -in own.key -traditional -des3 -passout pass:pä",
+    ],
+)
 def test_a_separate_key_is_imported(openssl, line):
     chain = openssl("crl2pkcs7 -nocrl -certfile sub.crt -certfile own.crt")
     assert imported(sent(chain), sent(openssl(line)), "pä")[0] == openssl("x509 -in own.crt -outform DER")
@@ -78,8 +94,11 @@ def test_a_certificate_that_powershell_has_appended_to_its_key_is_imported(opens
 def test_an_unusable_key_is_explained(openssl):
     own, locked = openssl("x509 -in own.crt"), openssl("pkcs12 -export -in own.crt -inkey own.key -passout pass:a")
     for certificate, key, passphrase, cause in (
-            (own, b"", "", "no private key"), (locked, b"", "", "give its passphrase"),
-            (locked, b"", "b", "check its passphrase"), (own, openssl("pkey -in sub.key"), "", "needs an RSA key"),
-            (openssl("x509 -in sub.crt"), openssl("pkey -in own.key"), "", "no certificate belongs")):
+        (own, b"", "", "no private key"),
+        (locked, b"", "", "give its passphrase"),
+        (locked, b"", "b", "check its passphrase"),
+        (own, openssl("pkey -in sub.key"), "", "needs an RSA key"),
+        (openssl("x509 -in sub.crt"), openssl("pkey -in own.key"), "", "no certificate belongs"),
+    ):
         with pytest.raises(ValueError, match=cause):
             imported(sent(certificate), sent(key), passphrase)

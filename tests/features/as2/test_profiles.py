@@ -64,12 +64,24 @@ async def refusal(site, method, path, **body):
 async def site(tmp_path):
     site = Cluster(tmp_path / "site")
     site.provide("ours.key", key_pem("ours"))
-    await site.apply_file(json.dumps({
-        "options": {"as2.enabled": "on"}, "users": {"ann": {"protocols": "as2"}},
-        "as2_identities": {"main": {"id": "US", "certificates": [
-            {"certificate": pem_of(der("ours")), "key": {"file": "ours.key"}}]}},
-        "as2_partners": {"acme": {"id": "ACME", "user": "ann", "certificates": [{"certificate": pem_of(der("old"))}]}},
-        "connections": {"out": {"url": "https://192.0.2.7/as2", "as2_partner": "acme"}}}))
+    await site.apply_file(
+        json.dumps(
+            {
+                "options": {"as2.enabled": "on"},
+                "users": {"ann": {"protocols": "as2"}},
+                "as2_identities": {
+                    "main": {
+                        "id": "US",
+                        "certificates": [{"certificate": pem_of(der("ours")), "key": {"file": "ours.key"}}],
+                    }
+                },
+                "as2_partners": {
+                    "acme": {"id": "ACME", "user": "ann", "certificates": [{"certificate": pem_of(der("old"))}]}
+                },
+                "connections": {"out": {"url": "https://192.0.2.7/as2", "as2_partner": "acme"}},
+            }
+        )
+    )
     return site
 
 
@@ -105,7 +117,8 @@ async def test_a_partners_certificates_overlap_and_a_superseded_one_does_not_ret
     for year in (2001, 2200):
         shown = await site.do("POST", f"{ACME}/certificates", certificate=pem_of(of_year(year)))
     assert "not valid before 2200" in await refusal(
-        site, "POST", f"{ACME}/certificates/{shown['certificates'][-1]['fingerprint']}/activate")
+        site, "POST", f"{ACME}/certificates/{shown['certificates'][-1]['fingerprint']}/activate"
+    )
 
 
 async def test_a_valid_certificate_takes_over_from_an_expired_one(site):
@@ -178,11 +191,18 @@ async def test_a_profile_in_use_is_removed_only_together_with_its_dependents(sit
 
 async def test_bad_requests_are_refused_with_their_cause(site, tmp_path):
     weak = pem_of(key_files.generated("weak", 1024, 1)[0])
-    for fields, cause in (({"id": "ACME"}, "same pair"), ({"id": "a\r\nb"}, "printable"), ({"user": "x"}, "no user x"),
-                          ({"directory": "/a/../b"}, "directory"), ({"mdn_url": "mailto:a"}, "mdn_url"),
-                          ({"identity": "x"}, "no AS2 identity"), ({"name": "acme"}, "already exists"),
-                          ({"certificate": "AAAA"}, "no certificate"), ({"certificate": weak}, "only 1024 bits"),
-                          ({"mdn_ca": "x"}, "mdn_ca")):
+    for fields, cause in (
+        ({"id": "ACME"}, "same pair"),
+        ({"id": "a\r\nb"}, "printable"),
+        ({"user": "x"}, "no user x"),
+        ({"directory": "/a/../b"}, "directory"),
+        ({"mdn_url": "mailto:a"}, "mdn_url"),
+        ({"identity": "x"}, "no AS2 identity"),
+        ({"name": "acme"}, "already exists"),
+        ({"certificate": "AAAA"}, "no certificate"),
+        ({"certificate": weak}, "only 1024 bits"),
+        ({"mdn_ca": "x"}, "mdn_ca"),
+    ):
         assert cause in await refusal(site, "POST", "/as2/partners", **{"name": "b", "id": "B"} | fields)
     await site.do("POST", "/as2/identities", name="second", id="US2", bits=2048)
     assert "several" in await refusal(site, "POST", "/as2/partners", name="b", id="B")

@@ -46,10 +46,19 @@ def world(tmp_path, monkeypatch):
     world.ok(c.FeatureRaise(AUTOMATION))
     world.ok(c.UserAdd("=ann"))
     read(world, "=ann", b"a")
-    world.parts = (world.state, world, AuditReader(world.machine.path, None),
-                   Vault(world.state, world, lambda: bytes(32)))
-    world.api = Client([*AuditApi(*world.parts[:3]).operations(), *EvidenceApi(*world.parts).operations(),
-                        *DocumentsApi(*world.parts[:2], world.parts[3]).operations()])
+    world.parts = (
+        world.state,
+        world,
+        AuditReader(world.machine.path, None),
+        Vault(world.state, world, lambda: bytes(32)),
+    )
+    world.api = Client(
+        [
+            *AuditApi(*world.parts[:3]).operations(),
+            *EvidenceApi(*world.parts).operations(),
+            *DocumentsApi(*world.parts[:2], world.parts[3]).operations(),
+        ]
+    )
 
     def call(_, method, path, body=None, **__):
         answer = trio.run(world.api.ask, method, path, body)
@@ -104,8 +113,14 @@ def test_a_proof_verifies_only_if_unmodified_and_with_its_signing_key(world):
     proof = run(f"prove {record['index']}", "proof").stdout
     assert '"path":"/a"' in run("verify --proof proof --key key").stdout
     assert not any(one["hash"] in proof for one in world.machine.audit.query())
-    for old, new in (("=ann", "bob"), ('"test"', '"other"'), ('"left"', '"right"'), ('"kind"', '"more":1,"kind"'),
-                     (proof, "[]"), (proof, "{")):
+    for old, new in (
+        ("=ann", "bob"),
+        ('"test"', '"other"'),
+        ('"left"', '"right"'),
+        ('"kind"', '"more":1,"kind"'),
+        (proof, "[]"),
+        (proof, "{"),
+    ):
         Path("bad").write_text(proof.replace(old, new))
         with pytest.raises(RaftmftError):
             run("verify --proof bad --key key")
@@ -132,13 +147,28 @@ def test_the_access_report_lists_permitted_and_actual_readers_of_a_folder(world)
     def grants(rights, path="/"):
         return {"grants": [{"folder": "f", "at": "/in", "path": path, "rights": rights}]}
 
-    trio.run(world.api.do, "POST", "/api/v1/apply", {"document": {
-        "folders": {"f": {}}, "groups": {"g": grants("read-only")},
-        "users": {"bob": grants("all"), "cy": {"groups": ["g"], **grants("none", "/x")}, "di": grants("drop-box")}}})
+    trio.run(
+        world.api.do,
+        "POST",
+        "/api/v1/apply",
+        {
+            "document": {
+                "folders": {"f": {}},
+                "groups": {"g": grants("read-only")},
+                "users": {
+                    "bob": grants("all"),
+                    "cy": {"groups": ["g"], **grants("none", "/x")},
+                    "di": grants("drop-box"),
+                },
+            }
+        },
+    )
     read(world, "bob", b"in", b"a")
     world.ok(c.UserRemove("bob"))
     assert [list(one.values())[:6] for one in json.loads(run("access f -o json").stdout)["users"]] == [
-        ["bob", "removed", [], [], [], 3], ["cy", "enabled", ["/"], ["/x"], ["g"], 0]]
+        ["bob", "removed", [], [], [], 3],
+        ["cy", "enabled", ["/"], ["/x"], ["g"], 0],
+    ]
     assert "bob" not in run("access /:f --since 1h").stdout
     with pytest.raises(RaftmftError, match="no folder"):
         run("access g")
@@ -169,8 +199,8 @@ async def receiving(world, ways, name="127.0.0.1", has_usage=True):
             data = b"".join([part async for part in stream])
             while data and way != "crashes":
                 length, _, data = data.partition(b" ")
-                kept.append(data[:int(length)].decode())
-                data = data[int(length):]
+                kept.append(data[: int(length)].decode())
+                data = data[int(length) :]
             if way == "answers":
                 await stream.aclose()
 
@@ -178,9 +208,16 @@ async def receiving(world, ways, name="127.0.0.1", has_usage=True):
         (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         for leads in (lambda: True, lambda: False):
             nursery.start_soon(syslog.Sender(*world.parts, leads, **pauses).run)
-        await world.api.do("PUT", SYSLOG, {
-            "address": f"127.0.0.1:{listener.socket.getsockname()[1]}", "ca": authority.certificate.decode(),
-            "identity": (certificate + own.key).decode(), "after": 0})
+        await world.api.do(
+            "PUT",
+            SYSLOG,
+            {
+                "address": f"127.0.0.1:{listener.socket.getsockname()[1]}",
+                "ca": authority.certificate.decode(),
+                "identity": (certificate + own.key).decode(),
+                "after": 0,
+            },
+        )
         yield kept
         nursery.cancel_scope.cancel()
 

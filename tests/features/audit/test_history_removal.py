@@ -61,9 +61,14 @@ class Site(Node):
         super().restart(had_crashed)
         vault = Vault(self.state, self, lambda: bytes(32))
         evidence = EvidenceApi(self.state, self, self.reader, vault)
-        self.api = Client([
-            *self.operations, *evidence.operations(), *DocumentsApi(self.state, self, vault).operations(),
-            *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key, None).operations()])
+        self.api = Client(
+            [
+                *self.operations,
+                *evidence.operations(),
+                *DocumentsApi(self.state, self, vault).operations(),
+                *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key, None).operations(),
+            ]
+        )
 
     def apply(self, command):
         if isinstance(command, c.FeatureRaise):
@@ -113,9 +118,12 @@ class Site(Node):
 
     def dump(self):
         with closing(sqlite3.connect(self.path)) as db:
-            return [repr(row) for table, in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
-                    if table != "terms" or self.machine.audit.removed.records  # their blank lines depend on batches
-                    for row in db.execute(f"SELECT * FROM {table}")]
+            return [
+                repr(row)
+                for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
+                if table != "terms" or self.machine.audit.removed.records  # their blank lines depend on batches
+                for row in db.execute(f"SELECT * FROM {table}")
+            ]
 
 
 @pytest.fixture
@@ -209,12 +217,20 @@ def test_the_log_verifies_after_a_removal_but_not_after_a_further_truncation(sit
         assert removed.notice in run(f"verify {words} --key key").stdout
     Path("cut").write_text(Path("all").read_text().partition("\n")[2])
     assert "not included" in run("verify --file cut").stdout
-    for words, error in (("--file cut --checkpoint after", "does not begin"), ("--checkpoint ancient", "a later"),
-                         ("--file all --checkpoint ancient", "a later"), ("--file all --checkpoint before", "covers")):
+    for words, error in (
+        ("--file cut --checkpoint after", "does not begin"),
+        ("--checkpoint ancient", "a later"),
+        ("--file all --checkpoint ancient", "a later"),
+        ("--file all --checkpoint before", "covers"),
+    ):
         with pytest.raises(RaftmftError, match=error):
             run(f"verify {words} --key key")
-    for words, group in ((f"prove {site.old[0]}", audit), (f"receipt {site.old[0]}", transfer),
-                         (f"show {site.old[0]}", transfer), (f"report --date {iso(NOW_MS)[:10]}", transfer)):
+    for words, group in (
+        (f"prove {site.old[0]}", audit),
+        (f"receipt {site.old[0]}", transfer),
+        (f"show {site.old[0]}", transfer),
+        (f"report --date {iso(NOW_MS)[:10]}", transfer),
+    ):
         with pytest.raises(RaftmftError, match="retention has removed"):
             run(words, group=group)
     run(f"receipt {kept} -o json", group=transfer)
@@ -225,8 +241,10 @@ async def test_a_truncated_state_is_detected_and_no_removal_hides_it(site, has_s
     pack, db = site.machine.audit.packs()[0], site.machine._db
     db.execute("DELETE FROM audit_packs WHERE version = ?", (pack.version,))
     if has_summary:
-        site.machine.settings.put(SETTING, json.dumps(
-            [pack.records, pack.last, pack.last_ms, (pack.head + pack.root).hex(), site.old[-1], []]))
+        site.machine.settings.put(
+            SETTING,
+            json.dumps([pack.records, pack.last, pack.last_ms, (pack.head + pack.root).hex(), site.old[-1], []]),
+        )
     site.approve()
     site.wait(2)
     with pytest.raises((RaftmftError, Rejected), match="audit verify"):
@@ -257,7 +275,9 @@ async def test_transfers_are_hidden_at_once_then_deleted_and_a_rebuild_gives_the
     await site.expire()
     rows = await site.rows()
     assert [(row["path"], row["protocol"], bool(row["removed"])) for row in rows] == [
-        ("/new", "sftp", False), ("/fetched", "", True)]
+        ("/new", "sftp", False),
+        ("/fetched", "", True),
+    ]
     await site.transfers._move_start()
     assert await site.rows() == rows and "secret" not in str(site.dump())
     site.grow(40)

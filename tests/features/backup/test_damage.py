@@ -26,8 +26,19 @@ from tests.support.repository.member import Member
 from tests.support.repository.memory import flipped, names, repository_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("autojump_clock")]
-KINDS = ("state", "content", "list", "audit", "packs/", "config", "index/", "snapshots/", "owners/", "retired/",
-         SUCCESSION.prefix)
+KINDS = (
+    "state",
+    "content",
+    "list",
+    "audit",
+    "packs/",
+    "config",
+    "index/",
+    "snapshots/",
+    "owners/",
+    "retired/",
+    SUCCESSION.prefix,
+)
 FAULTS = ("flip", "truncate", "delete", "replace", "refuse", "archive", "flip the end")
 """The lengths of both lists are coprime, so 77 consecutive seeds cover all combinations."""
 DAY_S = 86_400
@@ -36,6 +47,7 @@ DAY_S = 86_400
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     """Has two snapshots that share most of their data, and what a prune has left of an earlier one."""
+
     async def fill() -> None:
         member.scenes.audit_pack("a")
         for turn in range(3):
@@ -75,8 +87,12 @@ def places(member: Member, kind: str, snapshot: int = -1) -> list[Place]:
             ids = split_ids(found.state_list.ids + found.content_list.ids)
         else:
             root = {"state": found.state_list, "content": found.content_list, "audit": found.audit_list}[kind]
-            ids = [each for piece in read_list(repository, root) for each in piece
-                   if kind != "content" or each not in member.audit_packs()]
+            ids = [
+                each
+                for piece in read_list(repository, root)
+                for each in piece
+                if kind != "content" or each not in member.audit_packs()
+            ]
         return list(map(repository.reader.best_places(ids).__getitem__, ids))
 
 
@@ -114,8 +130,9 @@ async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Me
     chance, before = random.Random(seed), snapshots(member)
     kind, fault = KINDS[seed % len(KINDS)], FAULTS[seed % len(FAULTS)]
     append_only, reads_content = chance.random() < 0.3, chance.random() < 0.7
-    member.configure(keep={} if append_only else {"last": 2}, append_only=append_only,
-                     verify_every_s=int(reads_content))
+    member.configure(
+        keep={} if append_only else {"last": 2}, append_only=append_only, verify_every_s=int(reads_content)
+    )
     name = spoil(member, kind, fault, chance)
     print(f"seed {seed}: {fault} {name} ({kind}); to repeat it: RAFTMFT_SOAK=1 pytest {__file__} -k 'damaged[{seed}]'")
 
@@ -141,7 +158,8 @@ async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Me
     if is_known:
         remaining = snapshots(member)
         assert [each for each in remaining if not member.restores(each)] == [
-            each for each in member.target.damaged if each in remaining]
+            each for each in member.target.damaged if each in remaining
+        ]
 
 
 @pytest.mark.parametrize("kind", ["state", "list", "audit"])
@@ -156,7 +174,8 @@ async def test_a_run_and_a_plain_verification_detect_damage_to_essential_objects
 
 
 async def test_a_large_state_is_verified_in_parts_over_several_runs(
-        member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def note(repository: object, new: object, reused: list[bytes], start: int) -> int:
         everything.update(reused)
         return read_essential(repository, new, reused, start)
@@ -173,7 +192,8 @@ async def test_a_large_state_is_verified_in_parts_over_several_runs(
 
 
 async def test_content_is_read_once_per_period_by_any_member_and_only_if_that_is_on(
-        member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
     stored = sum(len(member.storage.objects[name]) for name in names(member.storage, "packs/"))
     assert (await member.perform("run", 40 * DAY_S)).result["read_bytes"] == 0
     member.configure(verify_every_s=3 * DAY_S)
@@ -235,8 +255,9 @@ def test_a_chunk_that_the_cluster_has_lost_is_sent_again_from_a_retired_pack(mem
     place = places(member, "content")[0]
     with closing(repository_in(member.storage, member.cache)) as repository:
         repository.retire([place.pack], "damaged")
-        task = SimpleNamespace(repository=repository, pacer=SimpleNamespace(), shared={}, chunks=member.folder,
-                               ask=lambda *_: None)
+        task = SimpleNamespace(
+            repository=repository, pacer=SimpleNamespace(), shared={}, chunks=member.folder, ask=lambda *_: None
+        )
         assert upload(task, [(place.id,), (bytes(32),)], 0)["missing"] == [bytes(32)]
         assert repository.lacking([place.id]) == []
 

@@ -24,17 +24,29 @@ pytestmark = pytest.mark.slow
 MACHINE = SimpleNamespace(stamp_ms=0, settings=SimpleNamespace(is_paused=True, cluster_id="", get=lambda *_: ""))
 
 
-@pytest.mark.parametrize(("how", "failing_step", "suspects"), [
-    ("missing", "_read_packs", 2), ("truncated", "_read_packs", 2), ("flipped middle", "_report_packs", 2),
-    ("missing", "_check_indexes", 1), ("", "_report_packs", 0), ("flipped magic", "_check_indexes", 0)])
+@pytest.mark.parametrize(
+    ("how", "failing_step", "suspects"),
+    [
+        ("missing", "_read_packs", 2),
+        ("truncated", "_read_packs", 2),
+        ("flipped middle", "_report_packs", 2),
+        ("missing", "_check_indexes", 1),
+        ("", "_report_packs", 0),
+        ("flipped magic", "_check_indexes", 0),
+    ],
+)
 async def test_damage_found_before_a_verification_fails_is_still_reported(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str, failing_step: str, suspects: int) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str, failing_step: str, suspects: int
+) -> None:
     def fail(*_: object) -> None:
         raise RaftmftError("the backup process has ended")
 
     async def call(_: str, arguments: dict[str, Any], callbacks: dict[str, Any]) -> object:
-        task = SimpleNamespace(repository=repository, progress=no_progress,
-                               ask=lambda name, *values: trio.from_thread.run(callbacks[name], *values))
+        task = SimpleNamespace(
+            repository=repository,
+            progress=no_progress,
+            ask=lambda name, *values: trio.from_thread.run(callbacks[name], *values),
+        )
         return await trio.to_thread.run_sync(lambda: verify_target(task, **arguments))
 
     storage = new_storage()
@@ -62,8 +74,9 @@ async def test_a_prune_keeps_damaged_snapshots_while_none_is_good(tmp_path: Path
 
     with closing(repository_in(new_storage(), tmp_path / "cache")) as repository:
         ids = [back_up(repository, tmp_path, blobs(range(3)), hour).id for hour in range(3)]
-        target = SimpleNamespace(good_snapshot=ids[2] if has_good else "", damaged=ids[:2],
-                                 settings=SimpleNamespace(keep={"hourly": 1}))
+        target = SimpleNamespace(
+            good_snapshot=ids[2] if has_good else "", damaged=ids[:2], settings=SimpleNamespace(keep={"hourly": 1})
+        )
         job = SimpleNamespace(arguments={"forget": [ids[0][:-1]]})
         await maintenance.prune(MACHINE, None, job, target, SimpleNamespace(call=call), Progress())
         assert snapshot_ids(repository) == ids[-kept:]

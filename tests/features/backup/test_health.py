@@ -67,14 +67,17 @@ def test_a_failure_is_reported_until_a_job_of_its_kind_succeeds(cluster: Cluster
     running = begin(cluster)
     assert lines(cluster) == [
         "backup target far: last good backup 3 h ago, no schedule, run in progress on n1",
-        "warning: the last backup of target far failed: no space left "
-        "(after fixing that, run raftmft backup run far)"]
+        "warning: the last backup of target far failed: no space left (after fixing that, run raftmft backup run far)",
+    ]
     assert warned(cluster) == ["backup far"]
     values = measure_targets(cluster.machine)["far"]
     assert values.keys() == (TARGET_GAUGES | TARGET_COUNTERS).keys()
     assert {name: value for name, value in values.items() if value} == {
-        "backup_last_good_timestamp_seconds": NOW_MS / 1000 - 3 * 3600, "backup_failing": 1, "backup_running": 1,
-        "backup_failures": 1}
+        "backup_last_good_timestamp_seconds": NOW_MS / 1000 - 3 * 3600,
+        "backup_failing": 1,
+        "backup_running": 1,
+        "backup_failures": 1,
+    }
     cluster.ok(c.BackupEnd(running, 1, good_snapshot="s2", good_ms=NOW_MS))
     assert lines(cluster) == ["backup target far: last good backup 0 s ago, no schedule"] and not warned(cluster)
 
@@ -99,8 +102,10 @@ def test_a_verification_of_content_that_is_a_period_behind_is_reported(cluster: 
     assert not warned(cluster)
 
 
-@pytest.mark.parametrize(("schedule", "overdue_after_ms"), [
-    ("*/5 * * * *", 20 * MINUTE_MS), ("0 * * * *", 2 * HOUR_MS), ("0 0 * * *", 36 * HOUR_MS)])
+@pytest.mark.parametrize(
+    ("schedule", "overdue_after_ms"),
+    [("*/5 * * * *", 20 * MINUTE_MS), ("0 * * * *", 2 * HOUR_MS), ("0 0 * * *", 36 * HOUR_MS)],
+)
 def test_a_backup_is_overdue_after_the_grace_period(cluster: Cluster, schedule: str, overdue_after_ms: int) -> None:
     add(cluster, schedule)
     succeed(cluster, MIDNIGHT_MS + 700)
@@ -114,7 +119,8 @@ def test_a_target_that_never_succeeds_becomes_overdue(cluster: Cluster, schedule
     add(cluster, schedule)
     assert not warned(cluster)
     assert lines(cluster, NOW_MS + 25 * HOUR_MS)[1:] == [
-        "warning: target far has no good backup (run raftmft backup run far)"]
+        "warning: target far has no good backup (run raftmft backup run far)"
+    ]
     succeed(cluster)
     assert bool(warned(cluster, NOW_MS + 1000 * HOUR_MS)) == bool(schedule)
 

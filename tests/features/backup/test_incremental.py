@@ -81,8 +81,10 @@ class Site:
         for _ in range(count):
             self.world.index += step
             one = content or Manifest(10, 0, self.store())
-            self.db.execute("INSERT INTO inodes VALUES (?1, 1, 0, 0, 0, 0, 0, 0, ?2, ?3, ?4, '', ?1, 1, x'')",
-                            (self.world.index, one.size, one.depth, one.ids))
+            self.db.execute(
+                "INSERT INTO inodes VALUES (?1, 1, 0, 0, 0, 0, 0, 0, ?2, ?3, ?4, '', ?1, 1, x'')",
+                (self.world.index, one.size, one.depth, one.ids),
+            )
 
     def run(self, unavailable=(), before_commit=lambda: None, cluster_id="id1"):
         self.runs += 1
@@ -90,8 +92,11 @@ class Site:
         self.repository.refresh()
         lacking = {}
         with closing(drafts.SnapshotDraft(self.repository)) as draft:
-            listing = content_list.ContentList(draft, lambda each: None if each in unavailable else self.chunks[each],
-                                               lambda found: lacking.update(each[:2] for each in found))
+            listing = content_list.ContentList(
+                draft,
+                lambda each: None if each in unavailable else self.chunks[each],
+                lambda found: lacking.update(each[:2] for each in found),
+            )
             listing.add_all(self.db, info)
             draft.add_state(self.folder / "state", block_ids(self.folder / "state"))
             self.repository.write_pack((each, self.chunks[each]) for each in lacking if each not in unavailable)
@@ -105,7 +110,7 @@ class Site:
                 expected.update(content.id_list(), *(split_ids(self.chunks[each]) for each in content.index_ids()))
         listed = [each for piece in contents_of(self.repository, snapshot) for each in piece]
         audit_packs = [each for piece in read_list(self.repository, snapshot.audit_list) for each in piece]
-        assert set(listed[:len(listed) - len(audit_packs)]) == expected, "the list differs from the state"
+        assert set(listed[: len(listed) - len(audit_packs)]) == expected, "the list differs from the state"
         assert (snapshot.chunks, snapshot.missing, self.repository.lacking(listed)) == (len(listed), 0, [])
         return snapshot
 
@@ -135,15 +140,24 @@ def test_the_list_is_exact_while_content_moves_between_all_kinds(site):
 def test_each_change_to_an_old_row_is_noticed_by_its_trigger(site, table, is_mutant):
     db, position = site.db, "file_version" if table == "events" else "version"
     site.add_files(3)
-    site.scenes.all[{"inodes": "file", "kept": "trash", "events": "event", "audit_packs": "audit-pack",
-                     "as2_contents": "as2-evidence"}[table]]("a")
+    site.scenes.all[
+        {
+            "inodes": "file",
+            "kept": "trash",
+            "events": "event",
+            "audit_packs": "audit-pack",
+            "as2_contents": "as2-evidence",
+        }[table]
+    ]("a")
     db.execute(f"CREATE TEMP TABLE saved AS SELECT * FROM {table} WHERE size > 0 ORDER BY {position} DESC LIMIT 1")
     site.add_files(2)
     row = "ids = (SELECT ids FROM saved)"
-    for trigger, change in (("update_old", f"UPDATE {table} SET size = 0 WHERE {row}"),
-                            ("update_new", f"UPDATE {table} SET size = 10, {position} = 1 WHERE {row}"),
-                            ("delete_old", f"DELETE FROM {table} WHERE {row}"),
-                            ("insert_new", f"INSERT OR IGNORE INTO {table} SELECT * FROM saved")):
+    for trigger, change in (
+        ("update_old", f"UPDATE {table} SET size = 0 WHERE {row}"),
+        ("update_new", f"UPDATE {table} SET size = 10, {position} = 1 WHERE {row}"),
+        ("delete_old", f"DELETE FROM {table} WHERE {row}"),
+        ("insert_new", f"INSERT OR IGNORE INTO {table} SELECT * FROM saved"),
+    ):
         site.check_run()
         if is_mutant:
             db.execute(f"DROP TRIGGER stamp_{table}_{trigger}")
@@ -288,16 +302,26 @@ def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned
 # --- content that the cluster has lost -------------------------------------------------------------------------------
 def add_version(site, content):
     site.world.index += SPAN
-    site.db.execute("INSERT INTO kept VALUES (?1, 1, 1, '/a', ?1, 0, 0, 0, 0, 0, '', ?2, ?3, ?4, NULL)",
-                    (site.world.index, content.size, content.depth, content.ids))
+    site.db.execute(
+        "INSERT INTO kept VALUES (?1, 1, 1, '/a', ?1, 0, 0, 0, 0, 0, '', ?2, ?3, ?4, NULL)",
+        (site.world.index, content.size, content.depth, content.ids),
+    )
 
 
 def planned_run(site, lost=(), *, is_confirmed=True):
     """Performs the last round of a run in which no member supplies `lost`, and returns the snapshot."""
-    answers = {"chunk": lambda each: None if each in lost else site.chunks[each], "found": lambda *_: None,
-               "lost": lambda ids: ["/ann/a"] if is_confirmed else None}
-    task = SimpleNamespace(repository=site.repository, scratch=site.folder, shared={}, pacer=SimpleNamespace(),
-                           ask=lambda name, *values: answers[name](*values))
+    answers = {
+        "chunk": lambda each: None if each in lost else site.chunks[each],
+        "found": lambda *_: None,
+        "lost": lambda ids: ["/ann/a"] if is_confirmed else None,
+    }
+    task = SimpleNamespace(
+        repository=site.repository,
+        scratch=site.folder,
+        shared={},
+        pacer=SimpleNamespace(),
+        ask=lambda name, *values: answers[name](*values),
+    )
     site.world.now_ms += 1000
     site.ok(AdminDid("tick", "root"))
     site.repository.claim("test", site.world.machine.settings.cluster_id)

@@ -21,9 +21,23 @@ pytestmark = pytest.mark.slow
 
 MINUTE_MS = 60_000
 NOON = int(datetime(2027, 3, 1, 12, tzinfo=UTC).timestamp() * 1000)
-HOURLY = Target("nas", 1, TargetSettings("/mnt", schedule="0 * * * *"), b"", "id", added_ms=0, due_ms=NOON,
-                pruned_ms=NOON, good_snapshot="", good_ms=0, failures=0, failed_runs=0, failed_ms=0, errors={},
-                damaged=())
+HOURLY = Target(
+    "nas",
+    1,
+    TargetSettings("/mnt", schedule="0 * * * *"),
+    b"",
+    "id",
+    added_ms=0,
+    due_ms=NOON,
+    pruned_ms=NOON,
+    good_snapshot="",
+    good_ms=0,
+    failures=0,
+    failed_runs=0,
+    failed_ms=0,
+    errors={},
+    damaged=(),
+)
 
 
 def after(minutes):
@@ -82,13 +96,21 @@ async def test_each_chunk_is_sent_once_by_an_owner_while_one_is_left(monkeypatch
         for member in "aabbcc":
             nursery.start_soon(send, member)
     assert len(sent) == len(chunks) and queue.finished.is_set()
-    assert all(member in owners(chunk_id) or set(owners(chunk_id)) <= {"x", *failing}
-               for chunk_id, member in sent.items())
+    assert all(
+        member in owners(chunk_id) or set(owners(chunk_id)) <= {"x", *failing} for chunk_id, member in sent.items()
+    )
 
 
-@pytest.mark.parametrize("size_mib, bandwidth_kib, expected", [
-    (1000, 0, (3, 2, 16, 0)), (40, 0, (1, 2, 16, 0)), (1000, 61_440, (3, 2, 16, 20_480)),
-    (1000, 2048, (2, 1, 10, 1024)), (1000, 64, (1, 1, 1, 64))])
+@pytest.mark.parametrize(
+    "size_mib, bandwidth_kib, expected",
+    [
+        (1000, 0, (3, 2, 16, 0)),
+        (40, 0, (1, 2, 16, 0)),
+        (1000, 61_440, (3, 2, 16, 20_480)),
+        (1000, 2048, (2, 1, 10, 1024)),
+        (1000, 64, (1, 1, 1, 64)),
+    ],
+)
 def test_a_bandwidth_limit_is_not_split_across_too_many_streams(size_mib, bandwidth_kib, expected):
     members, at_once, batch_bytes, bytes_per_s = batches.divide(size_mib, size_mib << 20, 3, bandwidth_kib << 10)
     assert (members, at_once, batch_bytes >> 20, bytes_per_s >> 10) == expected
@@ -115,13 +137,13 @@ def test_the_pacer_spreads_traffic_over_time(monkeypatch):
     assert clock == [166.0]
 
 
-HELPERS = '''
+HELPERS = """
 import os, threading
 def echo(task, value): return task.ask("double", value), os.environ.get("AWS_SECRET_ACCESS_KEY")
 def hang(task): threading.Event().wait()
 def crash(task): os._exit(9)
 def pid(task): return os.getpid()
-'''
+"""
 
 
 @pytest.fixture
@@ -150,8 +172,10 @@ async def test_a_backup_process_answers_calls_concurrently_and_ends_with_its_blo
         await trio.lowlevel.checkpoint()
 
 
-@pytest.mark.parametrize("function, stall_s, line", [
-    ("crash", 600, "the backup process ended unexpectedly"), ("hang", 0.2, "/mnt/backup has not responded for 0.2 s")])
+@pytest.mark.parametrize(
+    "function, stall_s, line",
+    [("crash", 600, "the backup process ended unexpectedly"), ("hang", 0.2, "/mnt/backup has not responded for 0.2 s")],
+)
 async def test_a_backup_process_that_dies_or_stalls_fails_its_call(setup, function, stall_s, line):
     with pytest.raises(RaftmftError, match=line):
         async with started({**setup, "stall_s": stall_s}, {}) as agent:

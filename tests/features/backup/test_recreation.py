@@ -64,7 +64,8 @@ class Backed(Cluster):
         async def call(name: str, arguments: dict[str, Any] | None = None) -> Any:
             module, function = name.split(":")
             value = await trio.to_thread.run_sync(
-                partial(getattr(importlib.import_module(module), function), task, **arguments or {}))
+                partial(getattr(importlib.import_module(module), function), task, **arguments or {})
+            )
             return link.decode(link.encode(value)[link.LENGTH.size :])
 
         task = SimpleNamespace(repository=self.repository, scratch=Path(tempfile.mkdtemp(dir=self.files)), shared={})
@@ -76,15 +77,17 @@ class Backed(Cluster):
     def back_up(self) -> str:
         copy_state(self.machine.path, str(self.files / "copy.db"))
         self.hour += 1
-        return repositories.back_up(self.repository, self.files, {}, self.hour,
-                                    state=(self.files / "copy.db").read_bytes()).id
+        return repositories.back_up(
+            self.repository, self.files, {}, self.hour, state=(self.files / "copy.db").read_bytes()
+        ).id
 
     async def start(self, words: str, **body: Any) -> Any:
         return await self.restores.do("POST", f"{V1}/recreate/start", subject(words) | body)
 
     async def finish(self, words: str, snapshot: str, complete: bool = True, **body: Any) -> Any:
-        return await self.restores.do("POST", f"{V1}/recreate/finish",
-                                      subject(words) | body | {"snapshot": snapshot, "complete": complete})
+        return await self.restores.do(
+            "POST", f"{V1}/recreate/finish", subject(words) | body | {"snapshot": snapshot, "complete": complete}
+        )
 
     async def restore(self, words: str, **body: Any) -> Any:
         return await self.finish(words, (await self.start(words, **body))["snapshot"], **body)
@@ -110,8 +113,15 @@ def w(tmp_path: Path) -> Backed:
     w = Backed(tmp_path)
     w.change("add folder inbox", quota_bytes=77)
     w.change("add group partners")
-    w.change("add user acme", password_hash="$hash", keys=[key_line(1), f'from="192.0.2.0/24" {key_line(2)}'],
-             groups=["partners"], grants=[GRANT], quota_bytes=5, networks="192.0.2.0/24")
+    w.change(
+        "add user acme",
+        password_hash="$hash",
+        keys=[key_line(1), f'from="192.0.2.0/24" {key_line(2)}'],
+        groups=["partners"],
+        grants=[GRANT],
+        quota_bytes=5,
+        networks="192.0.2.0/24",
+    )
     return w
 
 
@@ -132,8 +142,10 @@ async def test_a_user_is_recreated_with_all_settings_but_disabled(w: Backed) -> 
     assert (report["snapshot"], report["enabled"], report["warnings"]) == (snapshot, False, [])
     assert report["restored"] == dry_run["restored"] and "$hash" not in str(report)
     audited = w.machine.catalog.rows("SELECT user, target FROM audit WHERE target LIKE 'user restore%'")
-    assert audited == [("root", f"user restore acme from backup offsite, snapshot {snapshot}: {what}")
-                       for what in ("started", "finished")]
+    assert audited == [
+        ("root", f"user restore acme from backup offsite, snapshot {snapshot}: {what}")
+        for what in ("started", "finished")
+    ]
 
 
 async def test_removed_or_reassigned_groups_folders_and_keys_are_skipped_with_a_warning(w: Backed) -> None:
@@ -207,7 +219,9 @@ async def test_a_folder_gets_the_grants_of_the_same_users_once_its_files_are_bac
     assert w.machine.catalog.grants_of("inbox") == []
     report = await w.finish("folder inbox", snapshot)
     assert [(one["name"], one.get("subdirectory")) for one in w.machine.catalog.grants_of("inbox")] == [
-        ("partners", "/{user}"), ("acme", None)]
+        ("partners", "/{user}"),
+        ("acme", None),
+    ]
     assert w.show("folder inbox")["quota_bytes"] == 77
     assert has_warning(report, "user replaced", "different user") and has_warning(report, "user mounted")
 
@@ -258,7 +272,9 @@ async def test_the_newest_snapshot_with_the_user_is_used_and_none_is_skipped_sil
     assert (await w.start("user acme", dry_run=True, as_of=between))["snapshot"] == first
     assert f"/acme is not in snapshot {third}" in (await w.refused("user acme", snapshot=third))[1]
     assert await w.refused("user nobody") == (
-        404, "/nobody is in no snapshot of offsite (3 searched); check the name and the target")
+        404,
+        "/nobody is in no snapshot of offsite (3 searched); check the name and the target",
+    )
 
     for name in set(repositories.names(w.storage, "packs/")) - packs:
         del w.storage.objects[name]
@@ -266,8 +282,10 @@ async def test_the_newest_snapshot_with_the_user_is_used_and_none_is_skipped_sil
     assert w.show("user acme") is None
 
 
-@pytest.mark.parametrize("selection", [{"snapshot": ""}, {"as_of": "9000-01-01T00:00:00Z"},
-                                       {"snapshot": "2026", "as_of": "2026-01-02T00:00:00Z"}])
+@pytest.mark.parametrize(
+    "selection",
+    [{"snapshot": ""}, {"as_of": "9000-01-01T00:00:00Z"}, {"snapshot": "2026", "as_of": "2026-01-02T00:00:00Z"}],
+)
 async def test_an_ambiguous_selection_is_refused(w: Backed, selection: dict[str, str]) -> None:
     assert (await w.refused("user acme", **selection))[0] == 400
 

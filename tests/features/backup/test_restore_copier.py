@@ -28,16 +28,35 @@ class World:
         self.after_window = lambda: None
         self.repair_pass_s, self.rechecked_with = 0, []
         self.settings = SimpleNamespace(placement=9)
-        state = SimpleNamespace(machine=SimpleNamespace(settings=self.settings), manifests_since=lambda after, limit: [
-            item for item in sorted(self.files.items()) if item[0] > after][:1])
-        view = SimpleNamespace(storing=lambda: [StorageMember(name, 100) for name in self.members],
-                               members=lambda: self.members, owns=lambda chunk_id: chunk_id not in self.foreign,
-                               is_busy=lambda: self.is_busy)
-        source = SimpleNamespace(wait_until_active=trio.lowlevel.checkpoint, restore=SimpleNamespace(through=8),
-                                 is_deferred=False, copy=self.copy)
+        state = SimpleNamespace(
+            machine=SimpleNamespace(settings=self.settings),
+            manifests_since=lambda after, limit: [item for item in sorted(self.files.items()) if item[0] > after][:1],
+        )
+        view = SimpleNamespace(
+            storing=lambda: [StorageMember(name, 100) for name in self.members],
+            members=lambda: self.members,
+            owns=lambda chunk_id: chunk_id not in self.foreign,
+            is_busy=lambda: self.is_busy,
+        )
+        source = SimpleNamespace(
+            wait_until_active=trio.lowlevel.checkpoint,
+            restore=SimpleNamespace(through=8),
+            is_deferred=False,
+            copy=self.copy,
+        )
         self.copier = copier.Copier(
-            "a", state, view, source, SimpleNamespace(sync=lambda: None), self, SimpleNamespace(losses=0),
-            is_here=self.here.__contains__, copies=self.copies, has_space=lambda: self.has_space, recheck=self.recheck)
+            "a",
+            state,
+            view,
+            source,
+            SimpleNamespace(sync=lambda: None),
+            self,
+            SimpleNamespace(losses=0),
+            is_here=self.here.__contains__,
+            copies=self.copies,
+            has_space=lambda: self.has_space,
+            recheck=self.recheck,
+        )
 
     async def copy(self, ids, advance):
         if self.outage:
@@ -98,10 +117,12 @@ async def test_members_begin_at_different_positions_and_prefer_each_other_to_the
     assert world.windows == [IDS[4:6], IDS[6:]] and world.here == set(IDS)
 
 
-@pytest.mark.parametrize(("name", "value", "error"), [
-    ("has_space", False, "the disk is full"), ("outage", "503", "503")])
+@pytest.mark.parametrize(
+    ("name", "value", "error"), [("has_space", False, "the disk is full"), ("outage", "503", "503")]
+)
 async def test_a_temporary_failure_is_reported_and_does_not_count_as_lost_content(
-        world, autojump_clock, name, value, error):
+    world, autojump_clock, name, value, error
+):
     before = getattr(world, name)
     setattr(world, name, value)
     world.start()
@@ -145,7 +166,9 @@ async def test_the_copy_is_throttled_while_clients_are_busy(world, autojump_cloc
     assert times[1] - times[0] == pytest.approx(COPY_S * (1 + copier.BUSY_REST))
 
 
-@pytest.mark.parametrize(("replicas", "pending", "unable", "ends"), [
-    (3, 0, 0, True), (3, 1, 0, False), (3, 1, 1, True), (3, 2, 2, False), (2, 1, 1, False), (1, 1, 1, False)])
+@pytest.mark.parametrize(
+    ("replicas", "pending", "unable", "ends"),
+    [(3, 0, 0, True), (3, 1, 0, False), (3, 1, 1, True), (3, 2, 2, False), (2, 1, 1, False), (1, 1, 1, False)],
+)
 def test_the_restore_ends_without_a_dead_member_only_if_a_write_quorum_remains(replicas, pending, unable, ends):
     assert may_end(replicas, pending, unable) is ends

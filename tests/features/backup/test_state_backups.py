@@ -80,8 +80,10 @@ def download(node, made, target):
     fetch(SimpleNamespace(get=get), made, target, lambda _: None)
 
 
-@pytest.mark.parametrize(("authenticate", "actor", "route"), [
-    (None, "local administrator", "the admin socket"), (bearer(ADMIN), "someone", "the admin API")])
+@pytest.mark.parametrize(
+    ("authenticate", "actor", "route"),
+    [(None, "local administrator", "the admin socket"), (bearer(ADMIN), "someone", "the admin API")],
+)
 async def test_a_backup_is_audited_before_its_first_block(tmp_path, authenticate, actor, route):
     node = Node(tmp_path)
     made = await node.client(authenticate).do("POST", BACKUPS)

@@ -16,8 +16,11 @@ from raftmft.node.runtime.errors import BadRequest
 def test_server_side_encryption_needs_level_13() -> None:
     machine: Any = SimpleNamespace(settings=SimpleNamespace(level=PULL_JOBS))
     api = BackupTargetsApi(machine, Mock(), Mock(), "n1")
-    body = {"location": "s3://bucket", "options": {"sse": "AES256"},
-            "credentials": {"access_key": "a", "secret_key": "b"}}
+    body = {
+        "location": "s3://bucket",
+        "options": {"sse": "AES256"},
+        "credentials": {"access_key": "a", "secret_key": "b"},
+    }
     with pytest.raises(BadRequest, match="needs feature level 13"):
         api._location(body)
     machine.settings.level = RELEASE_0_4

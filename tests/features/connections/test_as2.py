@@ -34,11 +34,16 @@ async def refusal(cluster: Cluster, **fields: Any) -> str:
 
 async def test_wrong_settings_are_refused_with_their_cause(cluster: Cluster) -> None:
     for fields, cause in [
-            ({"as2_partner": "other"}, "no AS2 partner"), ({"url": "ftps://u@as2.invalid"}, "https:// URL"),
-            ({"as2_partner": "", "url": "https://as2.invalid/as2"}, "--as2-partner"),
-            ({"url": "https://u:p@as2.invalid/"}, "--password-file"), ({"url": "https://as2.invalid:x/"}, "look like"),
-            ({"password": "p"}, "together"), ({"as2_signing": "md4"}, "one of sha256"),
-            ({"as2_content_type": "text/plain\r\nX: y"}, "media type"), ({"s3_region": "x"}, "does not apply")]:
+        ({"as2_partner": "other"}, "no AS2 partner"),
+        ({"url": "ftps://u@as2.invalid"}, "https:// URL"),
+        ({"as2_partner": "", "url": "https://as2.invalid/as2"}, "--as2-partner"),
+        ({"url": "https://u:p@as2.invalid/"}, "--password-file"),
+        ({"url": "https://as2.invalid:x/"}, "look like"),
+        ({"password": "p"}, "together"),
+        ({"as2_signing": "md4"}, "one of sha256"),
+        ({"as2_content_type": "text/plain\r\nX: y"}, "media type"),
+        ({"s3_region": "x"}, "does not apply"),
+    ]:
         assert cause in await refusal(cluster, **fields)
 
 
@@ -53,8 +58,9 @@ async def test_weak_and_unusable_settings_are_reported(cluster: Cluster) -> None
 async def test_a_rule_warns_of_push_options_that_as2_ignores(cluster: Cluster) -> None:
     await cluster.do("POST", "/connections", **AS2)
     for name, options, count in [("a", "to=order.edi", 0), ("b", "overwrite=yes", 1), ("c", "to=in/", 1)]:
-        added = await cluster.do("POST", "/rules", name=name, on=["upload"],
-                                 actions=[f"push connection=acme {options}"])
+        added = await cluster.do(
+            "POST", "/rules", name=name, on=["upload"], actions=[f"push connection=acme {options}"]
+        )
         assert sum("no effect" in line for line in added["warnings"]) == count
 
 
@@ -66,8 +72,9 @@ async def test_apply_keeps_as2_settings_and_refuses_a_job_on_an_as2_connection(c
 
 
 async def test_the_connection_of_a_job_cannot_become_as2(cluster: Cluster) -> None:
-    await cluster.apply_file("connections: {nas: {url: /mnt/in}}\nusers: {u: {}}\n"
-                             "jobs: {j: {connection: nas, user: u}}")
+    await cluster.apply_file(
+        "connections: {nas: {url: /mnt/in}}\nusers: {u: {}}\njobs: {j: {connection: nas, user: u}}"
+    )
     _, line = await cluster.api.refused("PATCH", f"{V1}/connections/nas", {"url": AS2["url"], "as2_partner": "acme"})
     assert "job j" in line
 

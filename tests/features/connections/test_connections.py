@@ -74,7 +74,7 @@ def endpoint(cluster: Cluster) -> Endpoint:
 
 
 def audit_texts(cluster: Cluster) -> list[str]:
-    return [text for text, in cluster.machine.connections.rows("SELECT target FROM audit WHERE kind = 'admin'")]
+    return [text for (text,) in cluster.machine.connections.rows("SELECT target FROM audit WHERE kind = 'admin'")]
 
 
 async def waiting_event(cluster: Cluster) -> int:
@@ -85,16 +85,22 @@ async def waiting_event(cluster: Cluster) -> int:
     return number
 
 
-@pytest.mark.parametrize(("spec", "expected"), [
-    ({"url": "sftp://acme@Host.example/out/"}, ("sftp", 22, "acme", "/out", False)),
-    ({"url": "acme@host.example:out"}, ("sftp", 22, "acme", "out", False)),
-    ({"url": "sftp://a@b.example@host.example:2222/~/my%20files"}, ("sftp", 2222, "a@b.example", "my files", False)),
-    ({"url": "FTPS://acme@host.example"}, ("ftps", 21, "acme", "", False)),
-    ({"url": "ftps://acme@host.example:990/out"}, ("ftps", 990, "acme", "/out", True)),
-    ({"url": "ftps://acme@host.example", "implicit_tls": True}, ("ftps", 990, "acme", "", True)),
-    ({"url": "ftpes://acme@host.example:990"}, ("ftps", 990, "acme", "", False)),
-    ({"url": "s3://bucket/a/b/", "s3_endpoint": "host.example:9000"}, ("s3", 9000, "", "a/b", False)),
-])
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        ({"url": "sftp://acme@Host.example/out/"}, ("sftp", 22, "acme", "/out", False)),
+        ({"url": "acme@host.example:out"}, ("sftp", 22, "acme", "out", False)),
+        (
+            {"url": "sftp://a@b.example@host.example:2222/~/my%20files"},
+            ("sftp", 2222, "a@b.example", "my files", False),
+        ),
+        ({"url": "FTPS://acme@host.example"}, ("ftps", 21, "acme", "", False)),
+        ({"url": "ftps://acme@host.example:990/out"}, ("ftps", 990, "acme", "/out", True)),
+        ({"url": "ftps://acme@host.example", "implicit_tls": True}, ("ftps", 990, "acme", "", True)),
+        ({"url": "ftpes://acme@host.example:990"}, ("ftps", 990, "acme", "", False)),
+        ({"url": "s3://bucket/a/b/", "s3_endpoint": "host.example:9000"}, ("s3", 9000, "", "a/b", False)),
+    ],
+)
 def test_each_form_of_url_is_parsed(spec: dict[str, Any], expected: tuple[Any, ...]) -> None:
     server = connection_urls.server_of(spec)
     assert server.host == "host.example"
@@ -138,12 +144,17 @@ async def test_bad_input_gets_a_one_line_error_that_names_the_cause_and_no_secre
 
 def test_host_keys_and_fingerprints_are_read_as_people_save_them() -> None:
     salt = b"s" * 20
-    hashed = "|1|" + "|".join(base64.b64encode(part).decode()
-                              for part in (salt, hmac.digest(salt, b"[h]:2222", "sha1")))
+    hashed = "|1|" + "|".join(
+        base64.b64encode(part).decode() for part in (salt, hmac.digest(salt, b"[h]:2222", "sha1"))
+    )
     ssh2 = f"---- BEGIN SSH2 PUBLIC KEY ----\r\n{HOST_KEY.split()[1]}\r\n---- END SSH2 PUBLIC KEY ----\r\n"
-    for text in (f"\ufeff# h:2222 SSH-2.0\r\nanother-name {HOST_KEY}\r\n", f"h {OTHER_KEY}\n[h]:2222,x {HOST_KEY}",
-                 f"other {OTHER_KEY}\n{hashed} {HOST_KEY}", f"# {OTHER_KEY}\n@cert-authority * {OTHER_KEY}\n{HOST_KEY}",
-                 ssh2):
+    for text in (
+        f"\ufeff# h:2222 SSH-2.0\r\nanother-name {HOST_KEY}\r\n",
+        f"h {OTHER_KEY}\n[h]:2222,x {HOST_KEY}",
+        f"other {OTHER_KEY}\n{hashed} {HOST_KEY}",
+        f"# {OTHER_KEY}\n@cert-authority * {OTHER_KEY}\n{HOST_KEY}",
+        ssh2,
+    ):
         assert connection_pins.host_keys_in(text, "h", 2222) == [HOST_KEY]
     for text in (f"256 {SSH_FINGERPRINT} root@h (ED25519)", f"ssh-ed25519 255 {SSH_FINGERPRINT[7:]}=", DIGEST.hex(":")):
         assert connection_pins.host_keys_in(text, "h", 22) == [SSH_FINGERPRINT]
@@ -154,10 +165,16 @@ def test_host_keys_and_fingerprints_are_read_as_people_save_them() -> None:
 
 async def test_secrets_reach_the_endpoint_and_nothing_else(cluster: Cluster) -> None:
     saved_on_windows = "\ufeff" + KEY.replace("\n", "\r\n") + "\r\n"
-    answers = [await add(cluster, FTPS | {"client_certificate": f"{KEY}\n{CA_PEM}", "key": saved_on_windows}),
-               await cluster.do("PATCH", "/connections/bank", password=f"{PASSWORD}2\r\n"),
-               await cluster.do("GET", "/connections"), await cluster.export(), audit_texts(cluster),
-               await cluster.do("GET", "/export/left-out"), repr(endpoint(cluster)), repr(cluster.commands)]
+    answers = [
+        await add(cluster, FTPS | {"client_certificate": f"{KEY}\n{CA_PEM}", "key": saved_on_windows}),
+        await cluster.do("PATCH", "/connections/bank", password=f"{PASSWORD}2\r\n"),
+        await cluster.do("GET", "/connections"),
+        await cluster.export(),
+        audit_texts(cluster),
+        await cluster.do("GET", "/export/left-out"),
+        repr(endpoint(cluster)),
+        repr(cluster.commands),
+    ]
     assert "nobody" not in json.dumps(answers)
     assert (endpoint(cluster).password, endpoint(cluster).key) == (f"{PASSWORD}2", KEY)
     assert audit_texts(cluster)[-1] == "connection set bank: secrets replaced"
@@ -165,10 +182,16 @@ async def test_secrets_reach_the_endpoint_and_nothing_else(cluster: Cluster) -> 
 
 async def test_stored_secrets_never_follow_a_connection_to_another_server(cluster: Cluster) -> None:
     await add(cluster, SFTP | {"key": KEY})
-    for change in ({"url": "sftp://acme@192.0.2.8/out"}, {"url": "sftp://acme@192.0.2.7:23/out"},
-                   {"url": "sftp://other@192.0.2.7/out"}, {"host_key": OTHER_KEY}, {"ssh_rsa": True},
-                   {"legacy_algorithms": True},
-                   {"url": "ftps://acme@192.0.2.7:22", "key": ""}, {"host_key": OTHER_KEY, "key": KEY}):
+    for change in (
+        {"url": "sftp://acme@192.0.2.8/out"},
+        {"url": "sftp://acme@192.0.2.7:23/out"},
+        {"url": "sftp://other@192.0.2.7/out"},
+        {"host_key": OTHER_KEY},
+        {"ssh_rsa": True},
+        {"legacy_algorithms": True},
+        {"url": "ftps://acme@192.0.2.7:22", "key": ""},
+        {"host_key": OTHER_KEY, "key": KEY},
+    ):
         assert "the password again" in await refusal(cluster, "PATCH", "/connections/bank", **change)
 
     await cluster.do("PATCH", "/connections/bank", url="sftp://acme@192.0.2.7:22/other", note="moved")
@@ -201,8 +224,14 @@ def test_the_progress_of_a_push_applies_only_to_the_same_server_and_directory() 
         server = replace(connection_urls.server_of(FTPS), **changes)
         return push._connection_order(checked("push", connection="bank"), job(), server)["scope"]
 
-    others = [scope(kind="sftp"), scope(host="h"), scope(port=1), scope(user="u"), scope(directory="d"),
-              scope(bucket="b")]
+    others = [
+        scope(kind="sftp"),
+        scope(host="h"),
+        scope(port=1),
+        scope(user="u"),
+        scope(directory="d"),
+        scope(bucket="b"),
+    ]
     assert scope() == scope(password="new", ca=CA_PEM, addresses=["::1"]) and scope() not in others
 
 
@@ -220,9 +249,11 @@ async def test_operators_see_connections_and_only_admins_change_or_test_them(clu
 async def test_connections_need_feature_level_12(tmp_path: Path) -> None:
     old = Cluster(tmp_path, WEB_ACCESS)
     assert await old.do("GET", "/connections") == {"connections": []} and "connections" not in await old.export()
-    for line in (await refusal(old, "POST", "/connections", name="bank", **SFTP),
-                 await refusal(old, "POST", "/rules", name="r", on=["upload"], actions=[PUSH]),
-                 await old.refusal("connections: {bank: {url: 'ftps://acme@h'}}")):
+    for line in (
+        await refusal(old, "POST", "/connections", name="bank", **SFTP),
+        await refusal(old, "POST", "/rules", name="r", on=["upload"], actions=[PUSH]),
+        await old.refusal("connections: {bank: {url: 'ftps://acme@h'}}"),
+    ):
         assert "needs feature level 12" in line
     old.machine.close()
 
@@ -231,10 +262,12 @@ async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: P
     old = Cluster(tmp_path, PULL_JOBS)
     assert (await add(old, S3 | {"legacy_algorithms": False}))["legacy_algorithms"] is False
     assert "legacy_algorithms" not in endpoints.known("bank", old.machine).spec
-    for line in (await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
-                 await refusal(old, "PATCH", "/connections/bank", s3_sse="AES256"),
-                 await refusal(old, "PATCH", "/connections/bank", s3_credential_process="/opt/keys"),
-                 await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}")):
+    for line in (
+        await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
+        await refusal(old, "PATCH", "/connections/bank", s3_sse="AES256"),
+        await refusal(old, "PATCH", "/connections/bank", s3_credential_process="/opt/keys"),
+        await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}"),
+    ):
         assert "needs feature level 13" in line
     old.machine.close()
 
@@ -271,11 +304,16 @@ async def test_legacy_algorithms_are_off_until_they_are_allowed(cluster: Cluster
     assert "legacy_algorithms: none -> true" in audit_texts(cluster)[-1]
 
 
-@pytest.mark.parametrize(("command", "advice"), [
-    (c.MemberSet("id-n1", mode="witness"), "run this on another member"),
-    (c.ClusterPause("a backup", "snapshot", 1, 1), "run raftmft resume")])
-async def test_a_witness_and_a_paused_cluster_contact_no_partner(cluster: Cluster, unheard: str, command: Any,
-                                                                 advice: str) -> None:
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        (c.MemberSet("id-n1", mode="witness"), "run this on another member"),
+        (c.ClusterPause("a backup", "snapshot", 1, 1), "run raftmft resume"),
+    ],
+)
+async def test_a_witness_and_a_paused_cluster_contact_no_partner(
+    cluster: Cluster, unheard: str, command: Any, advice: str
+) -> None:
     await add(cluster, FTPS | {"url": f"ftps://acme@{unheard}"})
     cluster.ok(command)
     report = await cluster.do("POST", "/connections/bank/test")
@@ -287,8 +325,14 @@ async def test_a_push_names_an_existing_connection_or_a_server_but_not_both(clus
         return await refusal(cluster, "POST", "/rules", name="r", on=["upload"], actions=[action])
 
     assert "there is no connection bank" in await refused(PUSH)
-    draft = await cluster.do("POST", "/rule-check", name="r", new=True, on=["upload"],
-                             steps=[{"kind": "push", "options": {"connection": "bank"}}])
+    draft = await cluster.do(
+        "POST",
+        "/rule-check",
+        name="r",
+        new=True,
+        on=["upload"],
+        steps=[{"kind": "push", "options": {"connection": "bank"}}],
+    )
     assert [(error["step"], error["field"]) for error in draft["errors"]] == [(1, "connection")]
     await add(cluster, SFTP)
     assert "password= cannot be combined with connection=" in await refused(f"{PUSH} password={PASSWORD}")

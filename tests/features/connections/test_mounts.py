@@ -38,17 +38,25 @@ def allowing(*roots: Path) -> Settings:
 def test_a_directory_belongs_to_the_innermost_root() -> None:
     settings = parse('name = "a"\nadvertise = "a"\ndirectories = ["/mnt//nas/", "/mnt/nas/b"]', "file")
     assert [mounts.root_of(path, settings) for path in ("/mnt/nas", "/mnt/nas/b/c", "/mnt/nas2", "/mnt")] == [
-        "/mnt/nas", "/mnt/nas/b", "", ""]
+        "/mnt/nas",
+        "/mnt/nas/b",
+        "",
+        "",
+    ]
     for wrong in ('"/mnt"', '["mnt"]', '["/"]', '["/mnt/.."]'):
         with pytest.raises(ConfigError, match="directories"):
             parse(f'name = "a"\nadvertise = "a"\ndirectories = {wrong}', "file")
 
 
 async def test_a_directory_needs_no_secrets_and_survives_export_and_apply(cluster: Cluster, tmp_path: Path) -> None:
-    for fields, cause in [({"url": "/mnt/../etc"}, "without .."), ({"url": "file://nas/in"}, "absolute path"),
-                          ({"url": r"\\nas\in"}, "mount the share"), ({"url": "smb://nas/in"}, "mount the share"),
-                          ({"url": "/mnt/nas", "file_mode": "755"}, "nobody execute"),
-                          ({"url": "/mnt/nas", "password": "x"}, "does not apply to a directory")]:
+    for fields, cause in [
+        ({"url": "/mnt/../etc"}, "without .."),
+        ({"url": "file://nas/in"}, "absolute path"),
+        ({"url": r"\\nas\in"}, "mount the share"),
+        ({"url": "smb://nas/in"}, "mount the share"),
+        ({"url": "/mnt/nas", "file_mode": "755"}, "nobody execute"),
+        ({"url": "/mnt/nas", "password": "x"}, "does not apply to a directory"),
+    ]:
         assert cause in (await cluster.api.refused("POST", f"{V1}/connections", {"name": "nas", **fields}))[1]
     added = await cluster.do("POST", "/connections", name="nas", url="file:///mnt/my%20nas/", file_mode="0660")
     assert (added["kind"], added["file_mode"], added["problems"], added["trusts"]) == ("directory", "660", [], [])
@@ -67,8 +75,9 @@ async def test_jobs_on_nested_directories_are_warned_about_each_other(cluster: C
     await cluster.do("POST", "/users", name="acme")
     for name, url, source in (("outer", outer, "out"), ("inner", "/mnt/nas/out", ".")):
         await cluster.do("POST", "/connections", name=name, url=url)
-        added = await cluster.do("POST", "/jobs", name=name, connection=name, user="acme", after="delete",
-                                 **{"from": source})
+        added = await cluster.do(
+            "POST", "/jobs", name=name, connection=name, user="acme", after="delete", **{"from": source}
+        )
     assert any("the job outer takes and deletes the same files" in line for line in added["warnings"])
 
 
@@ -78,8 +87,11 @@ async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(
     cluster.ok(c.Happened("r", "upload", "", 1, ""))
     ((number, owner),) = cluster.machine.connections.rows("SELECT id, member FROM events")
     before, heir = cluster.machine.events.get(number), min({"id-n1", "id-n2"} - {owner})
-    for wrong in (c.PushHandOver(number, 1, owner, heir), c.PushHandOver(number, 0, heir, owner),
-                  c.PushHandOver(number, 0, owner, "removed")):
+    for wrong in (
+        c.PushHandOver(number, 1, owner, heir),
+        c.PushHandOver(number, 0, heir, owner),
+        c.PushHandOver(number, 0, owner, "removed"),
+    ):
         assert not (await cluster.execute(wrong)).ok
     cluster.ok(c.PushHandOver(number, 0, owner, heir))
     assert before and cluster.machine.events.get(number) == before._replace(member=heir)

@@ -15,18 +15,27 @@ from tests.support.node.document_world import Cluster
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("fields, start, expected", [
-    ({"by": "02:30"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
-    ({"by": "02:30"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
-    ({"by": "2:30, 3am"}, "2027-03-28", ["03-28 01:00", "03-29 00:30", "03-29 01:00"]),
-    ({"schedule": "0 30 2 * * *"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
-    ({"schedule": "0 30 2 * * *"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
-    ({"schedule": "30 * * * *"}, "2027-10-31", ["10-31 00:30", "10-31 01:30", "10-31 02:30"]),
-    ({"by": "0:30", "days": "Friday - Sun", "holidays": ["easter-2"]}, "2027-03-22",
-     ["03-26 23:30", "03-27 23:30", "04-01 22:30"]),
-    ({"schedule": "0 6 LW * *", "holidays": ["05-last-mon"]}, "2027-04-01",
-     ["04-30 04:00", "06-30 04:00", "07-30 04:00"]),
-])
+@pytest.mark.parametrize(
+    "fields, start, expected",
+    [
+        ({"by": "02:30"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
+        ({"by": "02:30"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
+        ({"by": "2:30, 3am"}, "2027-03-28", ["03-28 01:00", "03-29 00:30", "03-29 01:00"]),
+        ({"schedule": "0 30 2 * * *"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
+        ({"schedule": "0 30 2 * * *"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
+        ({"schedule": "30 * * * *"}, "2027-10-31", ["10-31 00:30", "10-31 01:30", "10-31 02:30"]),
+        (
+            {"by": "0:30", "days": "Friday - Sun", "holidays": ["easter-2"]},
+            "2027-03-22",
+            ["03-26 23:30", "03-27 23:30", "04-01 22:30"],
+        ),
+        (
+            {"schedule": "0 6 LW * *", "holidays": ["05-last-mon"]},
+            "2027-04-01",
+            ["04-30 04:00", "06-30 04:00", "07-30 04:00"],
+        ),
+    ],
+)
 def test_forward_and_backward_iteration_give_the_same_deadlines(fields, start, expected):
     schedule = Schedule(changed({}, {"user": "ann", "zone": "europe/berlin", **fields}))
     found = schedule.upcoming(int(datetime.fromisoformat(f"{start}T00:00Z").timestamp() * 1000), 3)
@@ -39,22 +48,46 @@ def test_forward_and_backward_iteration_give_the_same_deadlines(fields, start, e
 
 def test_holidays_are_read_as_people_write_them():
     assert holidays_of(["25.12., 1.5.2027", "12-31..01-01", "Easter + 1", "11-4th-thu"]) == [
-        "01-01", "11-4th-thu", "12-25", "12-31", "2027-05-01", "easter+1"]
+        "01-01",
+        "11-4th-thu",
+        "12-25",
+        "12-31",
+        "2027-05-01",
+        "easter+1",
+    ]
     assert all(is_holiday(date.fromisoformat(day), {"easter"}) for day in ("2024-03-31", "2025-04-20", "2038-04-25"))
 
 
-@pytest.mark.parametrize("fields, deadline, expected", [
-    ({"days": "mon-fri", "offset_days": "calendar"}, "03-08", "03-07"),
-    ({"days": "mon-fri"}, "03-08", "03-05"), ({"days": "mon-fri"}, "03-30", "03-25"),
-    ({"days": "mon-fri", "date_offset": 2}, "03-25", "03-31"), ({"days": "sun-thu"}, "03-07", "03-04"),
-    ({}, "03-08", "03-07"), ({"days": "mon"}, "03-08", "03-05"),
-    ({"days": "sun", "offset_days": "sun-thu"}, "03-07", "03-04"),
-    ({"by": "", "schedule": "0 6 1 * *"}, "03-01", "02-26"), ({"by": "", "schedule": "0 6 * * 1#1"}, "03-01", "02-26"),
-    ({"by": "", "schedule": "0 0 6 * 3 1-6"}, "03-08", "03-06"), ({"by": "", "schedule": "every 6h"}, "03-08", "03-07"),
-])
+@pytest.mark.parametrize(
+    "fields, deadline, expected",
+    [
+        ({"days": "mon-fri", "offset_days": "calendar"}, "03-08", "03-07"),
+        ({"days": "mon-fri"}, "03-08", "03-05"),
+        ({"days": "mon-fri"}, "03-30", "03-25"),
+        ({"days": "mon-fri", "date_offset": 2}, "03-25", "03-31"),
+        ({"days": "sun-thu"}, "03-07", "03-04"),
+        ({}, "03-08", "03-07"),
+        ({"days": "mon"}, "03-08", "03-05"),
+        ({"days": "sun", "offset_days": "sun-thu"}, "03-07", "03-04"),
+        ({"by": "", "schedule": "0 6 1 * *"}, "03-01", "02-26"),
+        ({"by": "", "schedule": "0 6 * * 1#1"}, "03-01", "02-26"),
+        ({"by": "", "schedule": "0 0 6 * 3 1-6"}, "03-08", "03-06"),
+        ({"by": "", "schedule": "every 6h"}, "03-08", "03-07"),
+    ],
+)
 def test_a_date_offset_counts_business_days(fields, deadline, expected):
-    spec = changed({}, {"user": "ann", "by": "06:00", "names": "{{mm}}-{{dd}}", "date_offset": -1,
-                        "offset_days": "business", "holidays": ["easter-2", "easter+1"], **fields})
+    spec = changed(
+        {},
+        {
+            "user": "ann",
+            "by": "06:00",
+            "names": "{{mm}}-{{dd}}",
+            "date_offset": -1,
+            "offset_days": "business",
+            "holidays": ["easter-2", "easter+1"],
+            **fields,
+        },
+    )
     period = Schedule(spec).period_after(int(datetime.fromisoformat(f"2027-{deadline}T01:00Z").timestamp() * 1000))
     assert (period.label[5:10], period.names) == (deadline, expected)
     assert "offset_days" not in changed(spec, {"date_offset": 0})
@@ -63,18 +96,27 @@ def test_a_date_offset_counts_business_days(fields, deadline, expected):
 async def test_invalid_settings_get_a_one_line_error(tmp_path):
     cluster = Cluster(tmp_path)
     for fields, error in (
-            ({"user": ""}, "needs a folder, a user, or both"), ({"by": ""}, "needs exactly one of"),
-            ({"collect_s": 60}, "needs exactly one of"), ({"by": "25:00"}, "not a time of day"),
-            ({"days": "mo-fx"}, "not a day of the week"), ({"zone": "Berlin"}, "no time zone Berlin"),
-            ({"by": "", "schedule": "0 6 * *"}, "is not a schedule"), ({"folder": "nowhere"}, "no folder nowhere"),
-            ({"by": "", "schedule": "0 6 * * * Asia/Tokyo", "zone": "Europe/Rome"}, "give only one"),
-            ({"names": "{{day}}.csv"}, "the placeholders are"), ({"names": "in/*.csv"}, "without a slash"),
-            ({"date_offset": -1}, "needs a placeholder"), ({"holidays": ["01-01..12-31"]}, "every deadline"),
-            ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"),
-            ({"offset_days": "business"}, "applies only to a date offset"), ({"offset_days": "x"}, "give calendar"),
-            ({"name": "a:b"}, "name must have")):
-        status, line = await cluster.api.refused("POST", f"{V1}/expectations",
-                                                 {"name": "e", "user": "ann", "by": "6", **fields})
+        ({"user": ""}, "needs a folder, a user, or both"),
+        ({"by": ""}, "needs exactly one of"),
+        ({"collect_s": 60}, "needs exactly one of"),
+        ({"by": "25:00"}, "not a time of day"),
+        ({"days": "mo-fx"}, "not a day of the week"),
+        ({"zone": "Berlin"}, "no time zone Berlin"),
+        ({"by": "", "schedule": "0 6 * *"}, "is not a schedule"),
+        ({"folder": "nowhere"}, "no folder nowhere"),
+        ({"by": "", "schedule": "0 6 * * * Asia/Tokyo", "zone": "Europe/Rome"}, "give only one"),
+        ({"names": "{{day}}.csv"}, "the placeholders are"),
+        ({"names": "in/*.csv"}, "without a slash"),
+        ({"date_offset": -1}, "needs a placeholder"),
+        ({"holidays": ["01-01..12-31"]}, "every deadline"),
+        ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"),
+        ({"offset_days": "business"}, "applies only to a date offset"),
+        ({"offset_days": "x"}, "give calendar"),
+        ({"name": "a:b"}, "name must have"),
+    ):
+        status, line = await cluster.api.refused(
+            "POST", f"{V1}/expectations", {"name": "e", "user": "ann", "by": "6", **fields}
+        )
         assert status == 400 and error in line, fields
 
 
@@ -112,6 +154,8 @@ async def test_expectations_need_feature_level_10(tmp_path):
     assert "expectations" not in await cluster.export()
     assert await cluster.api.get(f"{V1}/expectations") == {"expectations": []}
     assert "feature level 10" in await cluster.refusal("expectations: {e: {user: ann, by: 06:00}}")
-    for route, body in (("expectations", {"user": "ann", "by": "06:00"}),
-                        ("rules", {"on": ["file-missed"], "actions": ["webhook url=https://example.com/in"]})):
+    for route, body in (
+        ("expectations", {"user": "ann", "by": "06:00"}),
+        ("rules", {"on": ["file-missed"], "actions": ["webhook url=https://example.com/in"]}),
+    ):
         assert "feature level 10" in (await cluster.api.refused("POST", f"{V1}/{route}", {"name": "e", **body}))[1]

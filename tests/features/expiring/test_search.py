@@ -19,11 +19,21 @@ from tests.support.accounts.password_links import Site
 from tests.support.https.certificates import issue
 
 
-@pytest.mark.parametrize(("owner", "age", "left", "warns"), [
-    ("user", 300, 13, True), ("user", 300, 15, False), ("user", 300, -1, False), ("rule", 300, -1, True),
-    ("rule", 1, 5, False), ("member", 4, 2, False), ("rule", 5, 1, True)])
+@pytest.mark.parametrize(
+    ("owner", "age", "left", "warns"),
+    [
+        ("user", 300, 13, True),
+        ("user", 300, 15, False),
+        ("user", 300, -1, False),
+        ("rule", 300, -1, True),
+        ("rule", 1, 5, False),
+        ("member", 4, 2, False),
+        ("rule", 5, 1, True),
+    ],
+)
 def test_warnings_begin_two_weeks_before_expiry_or_in_the_last_quarter_of_the_lifetime(
-        owner: str, age: int, left: int, warns: bool) -> None:
+    owner: str, age: int, left: int, warns: bool
+) -> None:
     assert Expiry("", owner, "", "", left * DAY_MS, "", "", -age * DAY_MS).is_urgent(0) == warns
 
 

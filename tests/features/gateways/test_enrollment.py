@@ -47,8 +47,10 @@ async def test_a_new_token_revokes_the_host_and_replaces_the_key_of_the_members(
 async def test_openssl_accepts_the_sealed_key_with_the_certificate_of_the_token_as_its_anchor(w, tmp_path):
     token = await w.add()
     pem = tmp_path / "member.pem"
-    pem.write_bytes(w.vault.open(SEALED_AS, w.machine.gateways.get("dmz1").sealed_member_key)
-                    + ssl.DER_cert_to_PEM_cert(token.member_certificate).encode())
+    pem.write_bytes(
+        w.vault.open(SEALED_AS, w.machine.gateways.get("dmz1").sealed_member_key)
+        + ssl.DER_cert_to_PEM_cert(token.member_certificate).encode()
+    )
     listening, dialing = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     dialing.check_hostname = False
     for context in (listening, dialing):
@@ -88,7 +90,12 @@ def test_a_token_survives_wrapping_and_quotes_but_no_other_change():
     token = gateway_token.GatewayToken("dmz1", bytes(32), b"certificate")
     text = gateway_token.encode(token)
     assert gateway_token.decode(f'"{text[:40]}\r\n {text[40:]}"\n') == token
-    for wrong, message in ((text[:-3], "truncated"), (text.replace("A", "B", 1), "altered"), (text + "é", "altered"),
-                           ("rmft1.abc", "a join token"), ("", "not a gateway token")):
+    for wrong, message in (
+        (text[:-3], "truncated"),
+        (text.replace("A", "B", 1), "altered"),
+        (text + "é", "altered"),
+        ("rmft1.abc", "a join token"),
+        ("", "not a gateway token"),
+    ):
         with pytest.raises(ConfigError, match=message):
             gateway_token.decode(wrong)

@@ -38,7 +38,8 @@ async def test_a_lost_link_needs_attention_after_a_moment_and_keeps_the_counter(
     assert reported(w, 0)[:2] == ("unreachable", [])
     assert reported(w) == ("unreachable", ["unreachable-gateways"], "warning")
     assert dict(w.feature.measure_labeled()) == {
-        "dmz1": {"gateway_connected": 0, "gateway_members": 0, "gateway_connections": 0, "gateway_refused": 2}}
+        "dmz1": {"gateway_connected": 0, "gateway_members": 0, "gateway_connections": 0, "gateway_refused": 2}
+    }
     w.trouble = NoQuorum("no quorum")
     assert (await w.api.get(GATEWAYS))["gateways"][0]["detail"].endswith("(last attempt: connection refused)")
 
@@ -74,15 +75,18 @@ async def test_the_preview_counts_the_connections_and_asks_only_for_an_enrolled_
 
 async def test_only_an_admin_changes_gateways_and_each_change_is_audited(w):
     w.enroll(await w.add())
-    changes = [("PATCH", f"{GATEWAYS}/dmz1", {"address": "Gw.example.org:1"}), ("POST", f"{GATEWAYS}/dmz1/token"),
-               ("DELETE", f"{GATEWAYS}/dmz1")]
+    changes = [
+        ("PATCH", f"{GATEWAYS}/dmz1", {"address": "Gw.example.org:1"}),
+        ("POST", f"{GATEWAYS}/dmz1/token"),
+        ("DELETE", f"{GATEWAYS}/dmz1"),
+    ]
     operator = Client(w.feature.operations(), bearer("operator"))
     operator.token = "secret"
     assert (await operator.refused("POST", GATEWAYS, {"name": "a", "address": "a"}))[0] == 403
     for change in changes:
         assert (await operator.refused(*change))[0] == 403
         await w.api.do(*change)
-    texts = [text for text, in w.machine._db.execute("SELECT target FROM audit WHERE target LIKE 'gateway %'")]
+    texts = [text for (text,) in w.machine._db.execute("SELECT target FROM audit WHERE target LIKE 'gateway %'")]
     assert [text.split()[1] for text in texts] == ["add", "enroll", "set", "token", "remove"]
     assert texts[2] == "gateway set dmz1: 192.0.2.10:7030 -> gw.example.org:1"
 

@@ -21,8 +21,11 @@ def gateway(name="a", pool="", **changes):
 
 
 def complaints(*gateways, public=(PUBLIC,), has_proxy=False):
-    return "\n".join(f"{'advisory' if one.is_advisory else one.verdict} {one.found} - {one.advice}" for one in
-                     PassiveChecks(gateways, set(public), has_proxy=has_proxy).findings() if one.verdict != "ok")
+    return "\n".join(
+        f"{'advisory' if one.is_advisory else one.verdict} {one.found} - {one.advice}"
+        for one in PassiveChecks(gateways, set(public), has_proxy=has_proxy).findings()
+        if one.verdict != "ok"
+    )
 
 
 @pytest.mark.parametrize(("outcome", "verdict"), [("arrived", "advisory"), ("timed_out", "warning")])
@@ -44,8 +47,9 @@ def test_working_setups_cause_no_warning():
 
 
 def test_few_ports_and_a_client_behind_a_firewall_do_not_change_the_exit_code():
-    found = complaints(gateway(addresses=(PUBLIC,), passive_ports="61000-61009", outcomes={"timed_out": 3}),
-                       gateway("standby"))
+    found = complaints(
+        gateway(addresses=(PUBLIC,), passive_ports="61000-61009", outcomes={"timed_out": 3}), gateway("standby")
+    )
     assert [line.split()[0] for line in found.splitlines()] == ["advisory"] * 2
 
 
@@ -56,23 +60,29 @@ def test_gateways_at_one_address_are_advised_to_form_a_pool():
     assert complaints(KnownGateway("a", "", OLD), KnownGateway("b", "", OLD)).startswith("advisory a: unknown")
 
 
-@pytest.mark.parametrize(("changes", "expected"), [
-    ({"peers": ()}, "problem a cannot forward to the gateway b"),
-    ({"passive_ports": "62000-62999"}, "the same --ftp-passive-ports"),
-    ({"passive_ports": "61000-61029"}, "at least 40 ports"),
-    ({"passive_ports": ""}, "problem a runs version 0.4.0"),
-    ({"unopened_ports": 3}, "cannot open 3 passive ports"),
-    ({"outcomes": {"proxy_header": 2}}, "on the passive ports too"),
-    ({"outcomes": {"other_address": 2}}, "set proxy.trusted")])
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"peers": ()}, "problem a cannot forward to the gateway b"),
+        ({"passive_ports": "62000-62999"}, "the same --ftp-passive-ports"),
+        ({"passive_ports": "61000-61029"}, "at least 40 ports"),
+        ({"passive_ports": ""}, "problem a runs version 0.4.0"),
+        ({"unopened_ports": 3}, "cannot open 3 passive ports"),
+        ({"outcomes": {"proxy_header": 2}}, "on the passive ports too"),
+        ({"outcomes": {"other_address": 2}}, "set proxy.trusted"),
+    ],
+)
 def test_a_pool_that_cannot_work_is_explained(changes, expected):
-    assert expected in complaints(gateway("a", "p", **{"peers": ("b",), **changes}), gateway("b", "p", peers=("a",)),
-                                  has_proxy=True)
+    assert expected in complaints(
+        gateway("a", "p", **{"peers": ("b",), **changes}), gateway("b", "p", peers=("a",)), has_proxy=True
+    )
 
 
 def test_public_addresses_must_match_the_ports_of_the_gateways():
     public = {"sftp": [("files", 22)], "https": [], "ftps": [("files", 21)]}
-    sftp, https = public_addresses([gateway(ports={"sftp": 2222, "https": 443, "ftps": 21})], public,
-                                   {"files": ["10.0.0.1"]})
+    sftp, https = public_addresses(
+        [gateway(ports={"sftp": 2222, "https": 443, "ftps": 21})], public, {"files": ["10.0.0.1"]}
+    )
     assert "files:22" in sftp.found and "https.public_url is not set" in https.found
 
 
@@ -84,6 +94,14 @@ async def test_the_public_address_belongs_to_the_gateways_even_if_they_report_no
 
 def test_invalid_parts_of_a_report_are_unknown():
     assert sanitized(gateway().report) == gateway().report
-    report = sanitized(gateway(version="\n" + "x" * 9999, listen="name", addresses=("?",), advertise="a=b=c",
-                               outcomes={"timed_out": -1}, private_address="run this").report)
+    report = sanitized(
+        gateway(
+            version="\n" + "x" * 9999,
+            listen="name",
+            addresses=("?",),
+            advertise="a=b=c",
+            outcomes={"timed_out": -1},
+            private_address="run this",
+        ).report
+    )
     assert replace(report, version=OLD.version) == OLD and len(report.version) < 200 and "\n" not in report.version

@@ -41,7 +41,10 @@ async def test_requiring_session_reuse_needs_feature_level_14(tmp_path):
 async def test_a_bad_request_changes_nothing(w):
     await w.add()
     before = w.machine.gateways.all()
-    for name, body, status in (("dmz1", {}, 400), ("dmz1", {"address": "192.0.2.1", "pool": "a b"}, 400),
-                               ("other", REQUIRE, 404)):
+    for name, body, status in (
+        ("dmz1", {}, 400),
+        ("dmz1", {"address": "192.0.2.1", "pool": "a b"}, 400),
+        ("other", REQUIRE, 404),
+    ):
         assert (await w.api.refused("PATCH", f"{GATEWAYS}/{name}", body))[0] == status
     assert w.machine.gateways.all() == before

@@ -148,9 +148,16 @@ async def test_mail_stays_queued_while_the_server_reports_an_exceeded_quota(w):
     await until(lambda: len(w.mailbox.received) == 3)
 
 
-@pytest.mark.parametrize(("template", "reply", "expected"), [
-    ("link-share", "550 5.1.1 unknown", []), ("link-code", "550 unknown", []), ("link-share", "450 4.1.2 no MX", []),
-    ("link-share", "554 5.7.1 no relay", ["delayed-mail"]), ("invitation", "550 5.1.1 unknown", ["failed-mail"])])
+@pytest.mark.parametrize(
+    ("template", "reply", "expected"),
+    [
+        ("link-share", "550 5.1.1 unknown", []),
+        ("link-code", "550 unknown", []),
+        ("link-share", "450 4.1.2 no MX", []),
+        ("link-share", "554 5.7.1 no relay", ["delayed-mail"]),
+        ("invitation", "550 5.1.1 unknown", ["failed-mail"]),
+    ],
+)
 async def test_a_refused_recipient_needs_attention_unless_a_user_mistyped_it(w, template, reply, expected):
     await w.set_server()
     w.mailbox.replies["RCPT"] = reply
@@ -182,7 +189,10 @@ async def test_international_addresses_are_sent_as_utf8_only_where_needed(w):
     await w.set_server(**{"from": "büro@müller.example"})
     await w.mailer.send("test", letter, JORG)
     assert w.mailbox.next_to(JORG).raw.decode().splitlines()[:3] == [
-        'From: "Lee, Ann via Files" <büro@xn--mller-kva.example>', f"To: {JORG}", "Reply-To: änn@example.org"]
+        'From: "Lee, Ann via Files" <büro@xn--mller-kva.example>',
+        f"To: {JORG}",
+        "Reply-To: änn@example.org",
+    ]
 
 
 async def test_a_server_without_smtputf8_still_gets_the_other_recipients(w):

@@ -27,17 +27,21 @@ async def test_a_message_is_sent_and_its_secret_is_erased(w):
     assert (await w.api.get(MAIL))["messages"] == {"waiting": 0, "failed": 0, "done": 1}
 
 
-@pytest.mark.parametrize(("stage", "reply", "state"), [
-    ("RCPT", "450 4.2.0 greylisted", "waiting"),
-    ("RCPT", "550 5.1.1 User unknown in relay recipient table", "failed"),
-    ("RCPT", "550 <sender@example.org> has no mailbox", "failed"),
-    ("RCPT", "554 5.7.1 Relay access denied", "waiting"),
-    ("RCPT", "554 5.7.1 <unknown[10.0.0.3]>: Client host rejected: Access denied", "waiting"),
-    ("RCPT", "504 5.5.2 <files>: Helo command rejected: need fully-qualified hostname", "waiting"),
-    ("RCPT", "530 5.7.0 log in first", "waiting"),
-    ("MAIL", "553 not yours", "waiting"),
-    ("DATA", "554 5.2.252 SendAsDenied", "waiting"),
-    ("DATA", "554 spam", "failed")])
+@pytest.mark.parametrize(
+    ("stage", "reply", "state"),
+    [
+        ("RCPT", "450 4.2.0 greylisted", "waiting"),
+        ("RCPT", "550 5.1.1 User unknown in relay recipient table", "failed"),
+        ("RCPT", "550 <sender@example.org> has no mailbox", "failed"),
+        ("RCPT", "554 5.7.1 Relay access denied", "waiting"),
+        ("RCPT", "554 5.7.1 <unknown[10.0.0.3]>: Client host rejected: Access denied", "waiting"),
+        ("RCPT", "504 5.5.2 <files>: Helo command rejected: need fully-qualified hostname", "waiting"),
+        ("RCPT", "530 5.7.0 log in first", "waiting"),
+        ("MAIL", "553 not yours", "waiting"),
+        ("DATA", "554 5.2.252 SendAsDenied", "waiting"),
+        ("DATA", "554 spam", "failed"),
+    ],
+)
 async def test_only_a_refusal_of_the_recipient_or_the_content_is_final(w, stage, reply, state):
     await w.set_server()
     w.mailbox.replies[stage] = reply
@@ -76,8 +80,15 @@ async def test_a_blocked_message_stays_queued_with_its_reason(w):
     assert (event.state, event.error) == ("waiting", "not now") and not w.mailbox.asked
 
 
-@pytest.mark.parametrize("reply", [f"554 blocked: https://x/open#{TOKEN}", f"451 {'x' * 100} {TOKEN}",
-                                   f"554 open#{TOKEN[:20]}= {TOKEN[20:]}", f"250 queued {TOKEN}"])
+@pytest.mark.parametrize(
+    "reply",
+    [
+        f"554 blocked: https://x/open#{TOKEN}",
+        f"451 {'x' * 100} {TOKEN}",
+        f"554 open#{TOKEN[:20]}= {TOKEN[20:]}",
+        f"250 queued {TOKEN}",
+    ],
+)
 async def test_no_part_of_a_token_is_kept_if_the_server_quotes_it(w, caplog, reply):
     await w.set_server()
     w.mailbox.replies["DATA"] = reply
@@ -113,8 +124,16 @@ async def test_link_mail_uses_the_server_of_the_configured_rule(w):
     w.ok(c.ConfigSet(LINK_MAIL_KEY, "links"))
     assert w.mailer.obstacle("link-greeting") == mailer.NO_RULE and not w.mailer.obstacle("greeting")
     with Mailbox() as own:
-        await w.api.do("POST", "/api/v1/rules", {"name": "links", "on": ["login"], "enabled": False, "actions": [
-            f"mail server={own.server} tls=no from=links@example.org to=x@example.org"]})
+        await w.api.do(
+            "POST",
+            "/api/v1/rules",
+            {
+                "name": "links",
+                "on": ["login"],
+                "enabled": False,
+                "actions": [f"mail server={own.server} tls=no from=links@example.org to=x@example.org"],
+            },
+        )
         await w.attempted(await w.queue(template="link-greeting"))
         assert "links@example.org" in own.next_to("bob@example.org").message["From"] and not w.mailbox.received
     await w.api.do("PATCH", "/api/v1/rules/links", {"actions": ["mail to=x@example.org"]})

@@ -26,9 +26,18 @@ class Site(MailWorld):
     has_quorum = True
 
     async def configure(self, token):
-        await self.api.do("PATCH", MAIL, {"server": "mail.invalid", "from": "a@example.org", "client_id": "app",
-                                          "token_url": "https://id.invalid/", "client_secret": "s",
-                                          "refresh_token": token})
+        await self.api.do(
+            "PATCH",
+            MAIL,
+            {
+                "server": "mail.invalid",
+                "from": "a@example.org",
+                "client_id": "app",
+                "token_url": "https://id.invalid/",
+                "client_secret": "s",
+                "refresh_token": token,
+            },
+        )
 
     async def answer(self, _machine, _settings, _method, _url, _headers, body, **_):
         self.used.append(token := dict(parse_qsl(body.decode()))["refresh_token"])

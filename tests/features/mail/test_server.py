@@ -35,14 +35,24 @@ async def provider(nursery, status, **answer):
     return await receiver(nursery, f"{status} OK\r\nContent-Length: {len(body)}", tls=server_tls(), body=body.encode())
 
 
-@pytest.mark.parametrize(("fields", "says"), [
-    ({"server": ""}, "give the server"), ({"server": "smtp://h"}, "HOST or HOST:PORT"),
-    ({"from": "a@b\r\nBcc: c@d"}, "not an email address"), ({"user": "u", "password": "p"}, "needs TLS"),
-    ({**LOGIN, "password": ""}, "needs the password"), ({**LOGIN, "user": ""}, "needs a user"),
-    ({**LOGIN, "password": "two\nlines"}, "line break"), ({**LOGIN, "ca": "text"}, "ca: "),
-    (CLIENT, "either a tenant or a token URL"), ({**CLIENT, "tenant": "a/../b"}, "tenant must be"),
-    ({**CLIENT, "tenant": "example.org", "refresh_token": "r"}, "expire after 90 days"),
-    ({**CLIENT, "token_url": "http://127.0.0.1/token"}, "https://"), ({"refresh_token": "r"}, "only for OAuth")])
+@pytest.mark.parametrize(
+    ("fields", "says"),
+    [
+        ({"server": ""}, "give the server"),
+        ({"server": "smtp://h"}, "HOST or HOST:PORT"),
+        ({"from": "a@b\r\nBcc: c@d"}, "not an email address"),
+        ({"user": "u", "password": "p"}, "needs TLS"),
+        ({**LOGIN, "password": ""}, "needs the password"),
+        ({**LOGIN, "user": ""}, "needs a user"),
+        ({**LOGIN, "password": "two\nlines"}, "line break"),
+        ({**LOGIN, "ca": "text"}, "ca: "),
+        (CLIENT, "either a tenant or a token URL"),
+        ({**CLIENT, "tenant": "a/../b"}, "tenant must be"),
+        ({**CLIENT, "tenant": "example.org", "refresh_token": "r"}, "expire after 90 days"),
+        ({**CLIENT, "token_url": "http://127.0.0.1/token"}, "https://"),
+        ({"refresh_token": "r"}, "only for OAuth"),
+    ],
+)
 async def test_settings_that_cannot_work_get_a_one_line_error(w, fields, says):
     status, line = await w.api.refused("PATCH", MAIL, {"server": "h", "from": SENDER, "tls": "no", **fields})
     assert status == 400 and says in line
@@ -86,7 +96,8 @@ async def test_an_access_token_is_cached_and_renewed_after_a_refusal(w, nursery,
     for _ in range(2):
         assert (await w.attempted(await w.queue())).state == "done"
     assert w.mailbox.logins == [SENDER] * 2 and [dict(parse_qsl(body.decode())) for *_, body in requests] == [
-        {"grant_type": "client_credentials", "client_id": "app", "client_secret": "hush-hush", "scope": "mail"}]
+        {"grant_type": "client_credentials", "client_id": "app", "client_secret": "hush-hush", "scope": "mail"}
+    ]
     w.mailbox.access_tokens.clear()
     event = await w.attempted(await w.queue())
     assert event.state == "waiting" and "535" in event.error and len(w.mailbox.logins) == 3
@@ -112,8 +123,9 @@ async def test_a_tenant_implies_microsofts_endpoint_and_scope(w, monkeypatch):
     monkeypatch.setattr(oauth.http, "request", request)
     await w.set_server(**CLIENT, tenant="example.org")
     assert "HTTP 502" in (await try_server(w))["answer"]
-    assert asked == [("https://login.microsoftonline.com/example.org/oauth2/v2.0/token",
-                      "https://outlook.office365.com/.default")]
+    assert asked == [
+        ("https://login.microsoftonline.com/example.org/oauth2/v2.0/token", "https://outlook.office365.com/.default")
+    ]
 
 
 async def test_a_paused_cluster_sends_nothing(w):
@@ -133,14 +145,22 @@ async def test_a_rule_uses_the_clusters_server_and_login_unless_it_names_its_own
     assert not (await w.api.get(f"{RULES}/tell"))["warnings"]
     assert "1 rule (tell) can no longer send mail." in (await w.api.get("/api/v1/impact/mail-remove"))["warnings"]
     with Mailbox() as own:
-        await w.api.do("POST", RULES, rule | {"name": "own", "actions": [
-            f"mail to=ops@example.org server={own.server} tls=no from=own@example.org"]})
+        await w.api.do(
+            "POST",
+            RULES,
+            rule
+            | {"name": "own", "actions": [f"mail to=ops@example.org server={own.server} tls=no from=own@example.org"]},
+        )
         w.login("ann")
         assert [(await w.attempted(number)).state for number in (1, 2)] == ["done"] * 2
     assert w.mailbox.logins == ["files"] and not own.logins
     assert w.mailbox.next_to("ops@example.org").text.startswith("ann has logged in.\n\n- ")
-    assert "needs server=" in (await w.api.refused("PATCH", f"{RULES}/tell", {"actions": [
-        "mail to=ops@example.org user=u password=p"]}))[1]
+    assert (
+        "needs server="
+        in (await w.api.refused("PATCH", f"{RULES}/tell", {"actions": ["mail to=ops@example.org user=u password=p"]}))[
+            1
+        ]
+    )
 
 
 async def test_failed_and_delayed_mail_have_their_own_attention_entries(w):
@@ -151,8 +171,10 @@ async def test_failed_and_delayed_mail_have_their_own_attention_entries(w):
     w.mailbox.replies = {"bob@example.org": "550 unknown", "eve@example.org": "451 later"}
     for to in w.mailbox.replies:
         await w.attempted(await w.queue(to))
-    assert entries() == {"failed-mail": f"1 mail message could not be delivered: {w.mailbox.server} refused "
-                                        "bob@example.org (550 unknown)"}
+    assert entries() == {
+        "failed-mail": f"1 mail message could not be delivered: {w.mailbox.server} refused "
+        "bob@example.org (550 unknown)"
+    }
     assert entries(3_600_000)["delayed-mail"].startswith("1 mail message is delayed: ")
     assert not any(events.by_rule for events in w.machine.backlog.delayed(1, w.now_ms))
     w.ok(c.ConfigSet(HOSTS_KEY, ""))

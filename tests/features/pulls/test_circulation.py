@@ -10,9 +10,11 @@ from tests.support.node.document_world import Cluster
 pytestmark = pytest.mark.slow
 PIN = "SHA256:" + "A" * 43
 JOB = {"connection": "bank", "user": "ann", "from": "out", "to": "/inbox/bank", "after": "delete"}
-ACCOUNTS = {"folders": {"inbox": {}, "erp": {}},
-            "groups": {"staff": {"grants": [{"folder": "inbox", "rights": "drop-box"}]}},
-            "users": {"ann": {"groups": ["staff"]}}}
+ACCOUNTS = {
+    "folders": {"inbox": {}, "erp": {}},
+    "groups": {"staff": {"grants": [{"folder": "inbox", "rights": "drop-box"}]}},
+    "users": {"ann": {"groups": ["staff"]}},
+}
 
 
 def rule(*actions, **fields):
@@ -36,22 +38,39 @@ async def cluster(tmp_path):
 
 
 CIRCLES = [
-    ({}, push()), ({"from": "./out/"}, push("{{name}}", "alias")), ({}, push("/home/u/out/")),
+    ({}, push()),
+    ({"from": "./out/"}, push("{{name}}", "alias")),
+    ({}, push("/home/u/out/")),
     ({"from": "/out"}, push()),
-    ({"recursive": True}, push("out/{{date}}/")), ({"names": "*.csv"}, push(names="order*", groups=["staff"])),
-    ({"recursive": True}, push("out/eu/", path="/:inbox/bank/eu")), ({}, push(min_bytes=9, names="a[0-9]?.xml")),
+    ({"recursive": True}, push("out/{{date}}/")),
+    ({"names": "*.csv"}, push(names="order*", groups=["staff"])),
+    ({"recursive": True}, push("out/eu/", path="/:inbox/bank/eu")),
+    ({}, push(min_bytes=9, names="a[0-9]?.xml")),
     ({}, rule("move to=/:erp/", folders=["inbox"], names="a*"), push(folders=["erp"], names="*.csv")),
-    ({}, rule("move to=ready/"), push(on=["rename"])), ({}, rule("zip", "push connection=bank to=out/")),
-    ({}, rule("move to=/:inbox/ready/"), push(path="ready"))]
+    ({}, rule("move to=ready/"), push(on=["rename"])),
+    ({}, rule("zip", "push connection=bank to=out/")),
+    ({}, rule("move to=/:inbox/ready/"), push(path="ready")),
+]
 HARMLESS = [
-    ({}, push("in/")), ({}, push("out/sub/")), ({}, push(connection="other")), ({"enabled": False}, push()),
-    ({}, push(enabled=False)), ({}, push(users=["bob"])), ({}, push(folders=["erp"])), ({}, push(on=["download"])),
-    ({}, push(protocols="sftp")), ({"names": "*.xml"}, push(names="*.csv")), ({}, push(exclude=["bank"])),
-    ({}, push(path="/:inbox/outgoing")), ({}, push("out/{{name}}.ack", names="*.csv")),
-    ({"recursive": True, "exclude": ["sent"]}, push("out/sent/")), ({"recursive": True, "from": "/out"}, push("in/")),
+    ({}, push("in/")),
+    ({}, push("out/sub/")),
+    ({}, push(connection="other")),
+    ({"enabled": False}, push()),
+    ({}, push(enabled=False)),
+    ({}, push(users=["bob"])),
+    ({}, push(folders=["erp"])),
+    ({}, push(on=["download"])),
+    ({}, push(protocols="sftp")),
+    ({"names": "*.xml"}, push(names="*.csv")),
+    ({}, push(exclude=["bank"])),
+    ({}, push(path="/:inbox/outgoing")),
+    ({}, push("out/{{name}}.ack", names="*.csv")),
+    ({"recursive": True, "exclude": ["sent"]}, push("out/sent/")),
+    ({"recursive": True, "from": "/out"}, push("in/")),
     ({"recursive": True, "after": "move", "move_to": "out/done"}, push("out/done/")),
     ({"names": "*.csv"}, rule("zip", "push connection=bank to=out/")),
-    ({}, rule("copy to=/:erp/", names="*.xml"), push(folders=["erp"], names="*.csv"))]
+    ({}, rule("copy to=/:erp/", names="*.xml"), push(folders=["erp"], names="*.csv")),
+]
 
 
 async def test_a_preview_warns_only_if_a_file_would_keep_returning(cluster):
@@ -77,14 +96,28 @@ async def test_any_change_that_creates_a_transfer_loop_causes_a_warning(cluster,
     assert circles(await cluster.do("PATCH", "/jobs/in", names="a*")) == [line]
     assert not circles(await cluster.do("POST", "/rules", name="unrelated", **push("in/")))
     for directory, expected in ("/~/sub", []), ("", [line]):
-        assert circles(await cluster.do("PATCH", "/connections/bank", url=f"sftp://u@bank.example{directory}",
-                                        password="secret")) == expected
+        assert (
+            circles(
+                await cluster.do(
+                    "PATCH", "/connections/bank", url=f"sftp://u@bank.example{directory}", password="secret"
+                )
+            )
+            == expected
+        )
 
 
 async def test_a_transfer_loop_through_two_servers_is_reported_once(cluster):
-    [line] = circles(await cluster.apply_file(json.dumps({
-        **ACCOUNTS, "jobs": {"a": JOB, "b": JOB | {"connection": "other", "to": "/b"}},
-        "rules": {"there": push(connection="other", folders=["inbox"]), "back": push(path="/ann/b")}})))
+    [line] = circles(
+        await cluster.apply_file(
+            json.dumps(
+                {
+                    **ACCOUNTS,
+                    "jobs": {"a": JOB, "b": JOB | {"connection": "other", "to": "/b"}},
+                    "rules": {"there": push(connection="other", folders=["inbox"]), "back": push(path="/ann/b")},
+                }
+            )
+        )
+    )
     assert "job a -> rule there -> job b -> rule back -> job a" in line
 
 

@@ -17,8 +17,12 @@ from tests.support.cluster.pull_scenarios import Scenario
 from tests.support.partners.outbox import DIRECTORY, Fate, Habits, Mailbox, Outbox, Removals, Sizes, Times
 from tests.support.tiers import scaled
 
-pytestmark = [pytest.mark.slow, pytest.mark.timings({"features.pulls.attempt.RECONNECT_PAUSES_S": (0.01, 0.01),
-                                                     "features.pulls.calls.TICK_S": 0.01})]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timings(
+        {"features.pulls.attempt.RECONNECT_PAUSES_S": (0.01, 0.01), "features.pulls.calls.TICK_S": 0.01}
+    ),
+]
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_PULL_SEEDS", scaled("0:7", "0:340")).split(":")))
 CONCURRENT_SEEDS = 8
 
@@ -131,8 +135,17 @@ def test_an_ignored_deletion_is_detected_although_the_server_always_lists_the_cu
 def test_a_rule_matches_the_name_that_the_partner_used(jobs):
     outbox = Outbox()
     with polled(jobs, "renaming", outbox, after="delete") as job:
-        jobs.call("POST", "rules", {"name": "orders", "on": ["upload"], "users": ["renaming"], "names": "orders.csv",
-                                    "actions": ["copy to=/demo/orders/"]})
+        jobs.call(
+            "POST",
+            "rules",
+            {
+                "name": "orders",
+                "on": ["upload"],
+                "users": ["renaming"],
+                "names": "orders.csv",
+                "actions": ["copy to=/demo/orders/"],
+            },
+        )
         for content in (b"Monday", b"Tuesday"):
             outbox.put("orders.csv", content)
             job.poll()
@@ -147,8 +160,12 @@ def test_files_are_pulled_from_servers_that_list_wrong_sizes_or_times(jobs):
         with polled(jobs, f"habits{number}", outbox, server, after="move", move_to="done", stable_for_s=1) as job:
             assert (job.poll()["state"], job.stored(), offer.fate) == ("ok", ["day.csv"], Fate.REMOVED), habits
 
-    servers = [("sftp", Habits(sizes=Sizes.TOO_LARGE)), ("sftp", Habits(times=Times.ROUNDED)),
-               ("sftp", Habits(times=Times.NOW)), ("ftps without MLSD", Habits(sizes=Sizes.ABSENT, times=Times.ABSENT))]
+    servers = [
+        ("sftp", Habits(sizes=Sizes.TOO_LARGE)),
+        ("sftp", Habits(times=Times.ROUNDED)),
+        ("sftp", Habits(times=Times.NOW)),
+        ("ftps without MLSD", Habits(sizes=Sizes.ABSENT, times=Times.ABSENT)),
+    ]
     with ThreadPoolExecutor(len(servers)) as pool:
         for result in [pool.submit(take, number, *server) for number, server in enumerate(servers)]:
             result.result()

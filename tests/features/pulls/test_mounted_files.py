@@ -37,8 +37,11 @@ def test_the_marker_of_a_batch_is_stored_after_its_files(site):
         write_in_place(source / name, bytes(size))
     cluster.run("rule", "add", "r", "--on", "upload", "--path", "batch", "--batch-marker", "*.done", "--do", "zip")
     jobs.call("POST", "connections", {"name": "batch", "url": f"file://{source}"})
-    jobs.call("POST", "jobs", {"name": "batch", "connection": "batch", "user": "demo", "to": "/batch",
-                               "stable_for_s": 0, "after": "delete"})
+    jobs.call(
+        "POST",
+        "jobs",
+        {"name": "batch", "connection": "batch", "user": "demo", "to": "/batch", "stable_for_s": 0, "after": "delete"},
+    )
     for limit, left in (("1K", ["0.done", "b"]), ("1M", [])):
         cluster.run("user", "set", "demo", "--max-upload", limit)
         jobs.start("batch")

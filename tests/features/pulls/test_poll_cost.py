@@ -13,7 +13,7 @@ from raftmft.node.runtime import children
 from raftmft.outbound.remote.base import FileError
 
 pytestmark = pytest.mark.slow
-POLL = '''
+POLL = """
 import sys
 from raftmft.features.pulls.process import Calls
 
@@ -23,7 +23,7 @@ def main(link):
     calls.entries(b"")
     calls.close()
     link.send(*sorted(set(sys.modules) - before))
-'''
+"""
 
 
 @pytest.fixture
@@ -31,6 +31,7 @@ async def polls(monkeypatch, nursery):
     """Polls with shared idle processes. `forked` lists the children that had to be started for them, and
     `interpreters` the commands. Each test starts a fork server, which is most of its cost.
     """
+
     async def open_process(command, **options):
         polls.interpreters.append(command)
         return await real_open_process(command, **options)

@@ -61,13 +61,22 @@ def problems(cluster: Cluster) -> dict[str, str]:
     return {entry.kind: entry.text for entry in attention.entries(checks(cluster).problems())}
 
 
-@pytest.mark.parametrize("given, field, value", [
-    ({"schedule": "90 min"}, "schedule", "every 90m"), ({"schedule": "Every Hour"}, "schedule", "every 1h"),
-    ({"schedule": "0  6 * * *  europe/berlin"}, "schedule", "0 6 * * * Europe/Berlin"),
-    ({"schedule": "off"}, "schedule", ""), ({"from": "./out//a/"}, "from", "out/a"), ({"from": "/"}, "from", "/"),
-    ({"to": "inbox/"}, "to", "/inbox"), ({"marker": "{{ Name }}.done"}, "marker", "{{name}}.done"),
-    ({"names": ["*.xml", "! test*"]}, "names", "*.xml,!test*"), ({"after": "Delete"}, "after", "delete"),
-    ({"stable_for_s": "2 min"}, "stable_for_s", 120)])
+@pytest.mark.parametrize(
+    "given, field, value",
+    [
+        ({"schedule": "90 min"}, "schedule", "every 90m"),
+        ({"schedule": "Every Hour"}, "schedule", "every 1h"),
+        ({"schedule": "0  6 * * *  europe/berlin"}, "schedule", "0 6 * * * Europe/Berlin"),
+        ({"schedule": "off"}, "schedule", ""),
+        ({"from": "./out//a/"}, "from", "out/a"),
+        ({"from": "/"}, "from", "/"),
+        ({"to": "inbox/"}, "to", "/inbox"),
+        ({"marker": "{{ Name }}.done"}, "marker", "{{name}}.done"),
+        ({"names": ["*.xml", "! test*"]}, "names", "*.xml,!test*"),
+        ({"after": "Delete"}, "after", "delete"),
+        ({"stable_for_s": "2 min"}, "stable_for_s", 120),
+    ],
+)
 def test_settings_are_read_as_people_write_them(given, field, value):
     assert fields_in(changed(None, BASE | given, PULL_JOBS))[field] == value
 
@@ -81,18 +90,29 @@ def test_a_job_that_stops_moving_files_loses_its_destination():
 async def test_mistakes_are_refused_with_the_next_step(cluster):
     await cluster.apply_file(ACCOUNTS)
     for given, advice in (
-            ({"connection": "bnak"}, "raftmft connection list"), ({"connection": ""}, "--connection"),
-            ({"user": "bob"}, "raftmft user list"), ({"to": "/archive/x"}, "no write right in /archive/x"),
-            ({"to": "/inbox", "if_exists": "replace"}, "no overwrite right"), ({"to": "/:inbox"}, "as the user sees"),
-            ({"to": "/a/../b"}, "to: a directory cannot contain '..'"), ({"from": "out/*.csv"}, "--names"),
-            ({"from": "sftp://h/out"}, "belongs to the connection"), ({"schedule": "at noon"}, "every 5m"),
-            ({"schedule": "0 6 * * * Europe/Berln"}, "no time zone"), ({"schedule": "0s"}, "schedule"),
-            ({"schedule": "5M"}, "every 5m"), ({"schedule": "0 0 30 2 *"}, "is not a schedule"),
-            ({"marker": ".done"}, "{{name}}.done"), ({"marker": "{{file}}.ok"}, "marker: a marker is"),
-            ({"names": "a/*.csv"}, "without a slash"), ({"after": "move"}, "needs --move-to"),
-            ({"after": "delete", "move_to": "done"}, "needs --after move"), ({"stable_for_s": 7200}, "one hour"),
-            ({"from": "out", "after": "move", "move_to": "./out"}, "taken again"),
-            ({"name": "a b"}, "1 to 64 letters")):
+        ({"connection": "bnak"}, "raftmft connection list"),
+        ({"connection": ""}, "--connection"),
+        ({"user": "bob"}, "raftmft user list"),
+        ({"to": "/archive/x"}, "no write right in /archive/x"),
+        ({"to": "/inbox", "if_exists": "replace"}, "no overwrite right"),
+        ({"to": "/:inbox"}, "as the user sees"),
+        ({"to": "/a/../b"}, "to: a directory cannot contain '..'"),
+        ({"from": "out/*.csv"}, "--names"),
+        ({"from": "sftp://h/out"}, "belongs to the connection"),
+        ({"schedule": "at noon"}, "every 5m"),
+        ({"schedule": "0 6 * * * Europe/Berln"}, "no time zone"),
+        ({"schedule": "0s"}, "schedule"),
+        ({"schedule": "5M"}, "every 5m"),
+        ({"schedule": "0 0 30 2 *"}, "is not a schedule"),
+        ({"marker": ".done"}, "{{name}}.done"),
+        ({"marker": "{{file}}.ok"}, "marker: a marker is"),
+        ({"names": "a/*.csv"}, "without a slash"),
+        ({"after": "move"}, "needs --move-to"),
+        ({"after": "delete", "move_to": "done"}, "needs --after move"),
+        ({"stable_for_s": 7200}, "one hour"),
+        ({"from": "out", "after": "move", "move_to": "./out"}, "taken again"),
+        ({"name": "a b"}, "1 to 64 letters"),
+    ):
         status, line = await cluster.api.refused("POST", f"{V1}/jobs", {"name": "in", **BASE, **given})
         assert status == 400 and advice in line, given
     assert (await cluster.do("GET", "/jobs"))["jobs"] == []
@@ -108,8 +128,9 @@ async def test_doubtful_settings_cause_warnings(cluster):
     assert await warnings("b", names="*.csv") == ""
     assert await warnings("c", **{"from": "elsewhere"}) == ""
     assert "the job a takes and deletes the same files; each job" in await warnings("d", names="day*")
-    assert "the job a takes and deletes the same files; each job" in await warnings("e", connection="root",
-                                                                                  **{"from": "/home"})
+    assert "the job a takes and deletes the same files; each job" in await warnings(
+        "e", connection="root", **{"from": "/home"}
+    )
     assert "not to the shared folder other" in await warnings("f", to="/other")
     assert "still writing" in await warnings("g", stable_for_s=0, after="delete")
 
@@ -118,8 +139,12 @@ async def test_only_an_admin_changes_a_job_or_runs_a_disabled_one(cluster):
     await cluster.apply_file(ACCOUNTS + JOB.replace("}}", ", enabled: no}}"))
     cluster.caller = Caller("someone", "operator")
     assert (await cluster.do("GET", "/jobs/in"))["state"] == "disabled"
-    for method, path, body in (("PATCH", "/jobs/in", {"enabled": True}), ("POST", "/jobs/in/run", None),
-                               ("POST", "/jobs/in/forget", {"path": "a"}), ("POST", "/apply", cluster.body(JOB))):
+    for method, path, body in (
+        ("PATCH", "/jobs/in", {"enabled": True}),
+        ("POST", "/jobs/in/run", None),
+        ("POST", "/jobs/in/forget", {"path": "a"}),
+        ("POST", "/apply", cluster.body(JOB)),
+    ):
         assert (await cluster.api.refused(method, V1 + path, body))[0] == 403
 
 
@@ -207,9 +232,12 @@ async def test_previews_name_the_jobs_that_stop(cluster):
     run(cluster, takes=b"out/a.xml")
     for command in ("user-remove", "user-disable"):
         assert "Job in stops" in await preview(command, name="ann")
-    for command, query in (("folder-remove", {"name": "inbox"}), ("group-remove", {"name": "staff"}),
-                           ("folder-revoke", {"name": "inbox", "group": "staff"}),
-                           ("group-member-remove", {"name": "staff", "user": "ann"})):
+    for command, query in (
+        ("folder-remove", {"name": "inbox"}),
+        ("group-remove", {"name": "staff"}),
+        ("folder-revoke", {"name": "inbox", "group": "staff"}),
+        ("group-member-remove", {"name": "staff", "user": "ann"}),
+    ):
         assert "Job in stops, because its target /inbox would lead to /ann/inbox" in await preview(command, **query)
     assert "Job" not in await preview("folder-remove", name="archive")
     assert "Forgets its records of 1 remote file" in await preview("job-remove", name="in")
@@ -300,8 +328,14 @@ async def test_a_recursive_job_is_advised_to_exclude_archives_and_directories_in
 async def test_jobs_on_two_host_names_with_one_host_key_get_a_warning(cluster):
     await cluster.apply_file(ACCOUNTS)
     for name in ("a", "b"):
-        await cluster.do("POST", "/connections", name=name, url=f"sftp://u@{name}.example", password="secret",
-                         host_key="SHA256:" + "A" * 43)
+        await cluster.do(
+            "POST",
+            "/connections",
+            name=name,
+            url=f"sftp://u@{name}.example",
+            password="secret",
+            host_key="SHA256:" + "A" * 43,
+        )
         job = await cluster.do("POST", "/jobs", name=name, connection=name, user="ann", after="delete")
     assert "let both use one connection" in job["warnings"][0]
 

@@ -34,8 +34,13 @@ async def test_a_moved_file_keeps_its_timeline_but_no_versions_and_triggers_no_r
     await w.recall("/:f/d/a", to="/bob/new/", reason="for bob")
     assert (w.stored("folder f"), w.stored("user bob"), w.events(), w.users_trash()) == ((0, 0), (1, 10), [], [])
     w.fetch("new/a", w.bob)
-    assert w.story(1) == ["uploaded /:f/a", "moved /:f/d/a", "moved /bob/new/a", "downloaded /bob/new/a",
-                          ["/bob/new/a"]]
+    assert w.story(1) == [
+        "uploaded /:f/a",
+        "moved /:f/d/a",
+        "moved /bob/new/a",
+        "downloaded /bob/new/a",
+        ["/bob/new/a"],
+    ]
     assert w.timeline(1).steps[2].text.endswith("by admin token one: for bob")
 
 
@@ -55,18 +60,42 @@ async def test_the_preview_names_everyone_who_has_the_file_and_open_handles_end(
     w.begin(writer := w.login(), "f/a")
     preview = await w.preview("/:f/a")
     assert [(one["user"], one["complete"]) for one in preview["downloads"]] == [
-        ("bob", True), ("ann", False), ("bob", True)]
-    for part in ("Already downloaded by bob 2 times", "Partly downloaded by ann", "Being downloaded now by bob",
-                 "Just downloaded, at least in part, by ann",
-                 "overwritten or copied now by ann", "webhook https://erp succeeded", "/:g/a", "(hard links): /:f/b"):
+        ("bob", True),
+        ("ann", False),
+        ("bob", True),
+    ]
+    for part in (
+        "Already downloaded by bob 2 times",
+        "Partly downloaded by ann",
+        "Being downloaded now by bob",
+        "Just downloaded, at least in part, by ann",
+        "overwritten or copied now by ann",
+        "webhook https://erp succeeded",
+        "/:g/a",
+        "(hard links): /:f/b",
+    ):
         assert part in preview["text"]
     assert (await w.recall("/:f/a"))["sessions"] == 2
     assert [w.apply(c.OpenRead(one, path("f/b"))).ok for one in (w.bob, writer, w.ann)] == [False, False, True]
 
 
 async def test_downloads_of_an_imported_file_are_found_and_a_failed_index_is_reported(w):
-    w.ok(c.ImportEntry(w.machine.users.get("ann").uid, (b"a",), 1, 0o644, 1, 1, "stamp", 20, "d", has_content=True,
-                       manifest=content(20), placement=w.placement))
+    w.ok(
+        c.ImportEntry(
+            w.machine.users.get("ann").uid,
+            (b"a",),
+            1,
+            0o644,
+            1,
+            1,
+            "stamp",
+            20,
+            "d",
+            has_content=True,
+            manifest=content(20),
+            placement=w.placement,
+        )
+    )
     w.report("/a", "permission", "download_failed")
     assert (await w.preview("/ann/a"))["downloads"] == []
     w.fetch("a")
@@ -85,8 +114,9 @@ async def test_the_preview_names_the_links_that_lose_and_gain_the_file(w, monkey
     monkeypatch.setattr(api, "now_ms", lambda: w.now_ms)
     w.do("set group all", links="share", protocols="all")
     w.send("a")
-    old, new = (w.ok(c.ShareLinkCreate(w.ann, "share", path(name), name, w.now_ms + 60_000))["id"]
-                for name in ("a", "f/d"))
+    old, new = (
+        w.ok(c.ShareLinkCreate(w.ann, "share", path(name), name, w.now_ms + 60_000))["id"] for name in ("a", "f/d")
+    )
     text = (await w.preview("/ann/a", to="/:f/d/x/"))["text"]
     assert f"No longer available through link {old} of ann." in text
     assert f"Becomes available through link {new} of ann." in text
@@ -135,13 +165,22 @@ async def test_a_request_that_cannot_work_says_why_and_changes_nothing(w):
     w.ok(c.Symlink(w.bob, path=path("link"), target=b"/"))
     w.do("set folder g", quota_bytes=15)
     for source, fields, reason in [
-            ("/ann", {}, "whole home"), ("/ann/x", {}, "there is no"), ("/:f/d", {}, "--recursive"),
-            ("/ann/f/d/a", {}, "give /:f/d/a"), ("/bob/link", {}, "symbolic link"), ("", {}, "no such user"),
-            ("/ann/a", {"version": 1}, "no such version"), ("/ann/a", {"to": ""}, "no such user"),
-            ("/ann/a", {"to": "/:f/d"}, "exists"), ("/ann/a", {"to": "/bob/g/"}, "give /:g/a"),
-            ("/ann/a", {"to": "/bob/busy"}, "unfinished"), ("/ann/a", {"to": "/bob/link/"}, "not a directory"),
-            ("/ann/a", {"to": "/bob/../a"}, "name"), ("/:f/d", {"to": "/:f/d/e", "recursive": True}, "contains"),
-            ("/:f/d", {"to": "/:g", "recursive": True}, "quota")]:
+        ("/ann", {}, "whole home"),
+        ("/ann/x", {}, "there is no"),
+        ("/:f/d", {}, "--recursive"),
+        ("/ann/f/d/a", {}, "give /:f/d/a"),
+        ("/bob/link", {}, "symbolic link"),
+        ("", {}, "no such user"),
+        ("/ann/a", {"version": 1}, "no such version"),
+        ("/ann/a", {"to": ""}, "no such user"),
+        ("/ann/a", {"to": "/:f/d"}, "exists"),
+        ("/ann/a", {"to": "/bob/g/"}, "give /:g/a"),
+        ("/ann/a", {"to": "/bob/busy"}, "unfinished"),
+        ("/ann/a", {"to": "/bob/link/"}, "not a directory"),
+        ("/ann/a", {"to": "/bob/../a"}, "name"),
+        ("/:f/d", {"to": "/:f/d/e", "recursive": True}, "contains"),
+        ("/:f/d", {"to": "/:g", "recursive": True}, "quota"),
+    ]:
         assert reason in await w.refusal(source, **fields), (source, fields)
 
 

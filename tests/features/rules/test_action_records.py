@@ -25,6 +25,7 @@ from tests.support.node.api_world import MEMBERS, Client, World
 @pytest.fixture
 def w(tmp_path, monkeypatch, request):
     """The action `try` gives the answers in `w.answers`, and `rewrite` writes a file."""
+
     async def answer(_options, _job):
         if isinstance(result := world.answers.pop(0), Exception):
             raise result
@@ -45,8 +46,9 @@ def w(tmp_path, monkeypatch, request):
         pass
 
     for kinds in (ACTIONS, KINDS):
-        monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",),
-                                               destination=lambda *_: "to host"))
+        monkeypatch.setitem(
+            kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",), destination=lambda *_: "to host")
+        )
         monkeypatch.setitem(kinds, "rewrite", Kind({"overwrite": "no", "exists": ""}, len, None, rewrite))
     world, level = World(tmp_path), getattr(request, "param", EXPECTED_FILES)
     for member in MEMBERS:
@@ -74,22 +76,33 @@ async def deliver(w, nursery, actions, *answers):
 
 
 def attempts(w):
-    return [(record["path"], *ActionStep.parse(record["target"])[2:], record["outcome"])
-            for record in w.machine.audit.query(kind="action", user="rule:r")]
+    return [
+        (record["path"], *ActionStep.parse(record["target"])[2:], record["outcome"])
+        for record in w.machine.audit.query(kind="action", user="rule:r")
+    ]
 
 
 async def test_every_attempt_is_recorded_in_the_entry_that_reports_it(w, nursery, autojump_clock):
-    await deliver(w, nursery, ["try secret=sesame", "rewrite", "move to=b", "try"],
-                  Failed("see its log", answer="HTTP 503 Busy"), "HTTP 200 sesame", "queued")
-    assert attempts(w) == [("/ann/a", 1, 4, 1, "try to host", "retrying: HTTP 503 Busy"),
-                           ("/ann/a", 1, 4, 2, "try to host", "ok: HTTP 200 HIDDEN"),
-                           ("/ann/a", 2, 4, 1, "rewrite", "ok: converted"),
-                           ("/ann/a", 3, 4, 1, "move to /ann/b", "ok"),
-                           ("/ann/b", 4, 4, 1, "try to host", "ok: queued")]
+    await deliver(
+        w,
+        nursery,
+        ["try secret=sesame", "rewrite", "move to=b", "try"],
+        Failed("see its log", answer="HTTP 503 Busy"),
+        "HTTP 200 sesame",
+        "queued",
+    )
+    assert attempts(w) == [
+        ("/ann/a", 1, 4, 1, "try to host", "retrying: HTTP 503 Busy"),
+        ("/ann/a", 1, 4, 2, "try to host", "ok: HTTP 200 HIDDEN"),
+        ("/ann/a", 2, 4, 1, "rewrite", "ok: converted"),
+        ("/ann/a", 3, 4, 1, "move to /ann/b", "ok"),
+        ("/ann/b", 4, 4, 1, "try to host", "ok: queued"),
+    ]
     assert len(w.commands) == 5
     [upload] = w.machine.audit.query(kind="publish")
     assert {ActionStep.parse(one["target"])[:2] for one in w.machine.audit.query(kind="action")} == {
-        (1, upload["index"])}
+        (1, upload["index"])
+    }
 
 
 async def test_a_failed_file_action_and_the_drop_of_its_event_are_recorded(w, nursery, autojump_clock):
@@ -107,13 +120,18 @@ async def test_attempts_are_not_recorded_below_the_feature_level(w, nursery, aut
     assert not attempts(w) and [type(one) for one in w.commands] == [c.EventAction, c.EventStep]
 
 
-@pytest.mark.parametrize(("line", "destination"), [
-    ("webhook url=https://example.com:8443/hooks/T0KEN?key=T0KEN", "to https://example.com:8443"),
-    ("command run='/usr/bin/import --token T0KEN'", "/usr/bin/import"),
-    ("mail server=mx from=a@b to=c@d,e@f user=u password=T0KEN", "to c@d and 1 more via mx"),
-    ("push server=sftp.example.com user=u host_key=k password=T0KEN", "to u@sftp.example.com"),
-    ("amqp server=mq user=u password=T0KEN routing_key=orders", "to queue orders at mq:5671"),
-    ("kafka server=k topic=t", "to topic t at k"), ("decrypt key=T0KEN", "to /ann/a")])
+@pytest.mark.parametrize(
+    ("line", "destination"),
+    [
+        ("webhook url=https://example.com:8443/hooks/T0KEN?key=T0KEN", "to https://example.com:8443"),
+        ("command run='/usr/bin/import --token T0KEN'", "/usr/bin/import"),
+        ("mail server=mx from=a@b to=c@d,e@f user=u password=T0KEN", "to c@d and 1 more via mx"),
+        ("push server=sftp.example.com user=u host_key=k password=T0KEN", "to u@sftp.example.com"),
+        ("amqp server=mq user=u password=T0KEN routing_key=orders", "to queue orders at mq:5671"),
+        ("kafka server=k topic=t", "to topic t at k"),
+        ("decrypt key=T0KEN", "to /ann/a"),
+    ],
+)
 def test_a_destination_has_no_secret(line, destination):
     action, facts = Action.parse(line), dict.fromkeys(PLACEHOLDERS, "") | {"file": "/ann/a.pgp", "stem": "a"}
     assert action.kind.destination(action.options(), facts) == destination
@@ -121,7 +139,11 @@ def test_a_destination_has_no_secret(line, destination):
 
 def test_an_answer_cannot_repeat_a_secret_or_break_a_line():
     assert sanitized("bad 0123456789 at https://u:p@h/T0KEN?k\n\ud800", ["Authorization: Bearer 0123456789"]) == (
-        "bad HIDDEN at https://h\\u000a?")
+        "bad HIDDEN at https://h\\u000a?"
+    )
     assert len(sanitized("x" * 10_000)) == 500
     assert [Answer(404, {}, b"", reason).status_text for reason in ("No such order", "no /hooks/T0KEN", "")] == [
-        "HTTP 404 No such order", "HTTP 404 Not Found", "HTTP 404 Not Found"]
+        "HTTP 404 No such order",
+        "HTTP 404 Not Found",
+        "HTTP 404 Not Found",
+    ]

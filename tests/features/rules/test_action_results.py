@@ -48,10 +48,17 @@ class Node(World):
         self.volume = (0, 0)
         vault = Vault(self.state, self, lambda: bytes(32))
         checks = ReuseChecks(self.machine, Presence(lambda _: True, dict, bool, None, None))
-        self.api = Client([*RulesApi(self.state, self, vault, AuditReader(self.machine.path, None)).operations(),
-                           *EventsApi(self.state, self, checks).operations()])
-        self.delivery = delivery.Delivery("id-n1", self.state, Services(
-            self.machine, self, vault, SimpleNamespace(store=self.store), None, None, lambda: self.volume))
+        self.api = Client(
+            [
+                *RulesApi(self.state, self, vault, AuditReader(self.machine.path, None)).operations(),
+                *EventsApi(self.state, self, checks).operations(),
+            ]
+        )
+        self.delivery = delivery.Delivery(
+            "id-n1",
+            self.state,
+            Services(self.machine, self, vault, SimpleNamespace(store=self.store), None, None, lambda: self.volume),
+        )
 
     async def expand(self, options, job):
         async def pieces():
@@ -81,8 +88,9 @@ class Node(World):
 
     async def start(self, size, options="to=/ann/out"):
         self.size = size
-        await self.api.do("POST", "/api/v1/rules",
-                          {"name": "r", "on": ["upload"], "names": "*.z", "actions": [f"expand {options}"]})
+        await self.api.do(
+            "POST", "/api/v1/rules", {"name": "r", "on": ["upload"], "names": "*.z", "actions": [f"expand {options}"]}
+        )
         self.upload(b"a.z", SOURCE_BYTES)
 
     async def until(self, condition):
@@ -155,8 +163,10 @@ async def test_the_senders_upload_size_limit_applies_to_a_result_in_another_home
     assert event.state == "failed" and "maximum upload size of user ann" in event.error
 
 
-@pytest.mark.parametrize(("volume", "state", "cause"), [
-    ((9000, 300), "waiting", "disks have 300 bytes left"), ((400, 300), "failed", "capacity of 400 bytes")])
+@pytest.mark.parametrize(
+    ("volume", "state", "cause"),
+    [((9000, 300), "waiting", "disks have 300 bytes left"), ((400, 300), "failed", "capacity of 400 bytes")],
+)
 async def test_without_a_quota_the_disks_limit_a_result(node, autojump_clock, volume, state, cause):
     node.volume = volume
     await node.start(500)
@@ -164,9 +174,15 @@ async def test_without_a_quota_the_disks_limit_a_result(node, autojump_clock, vo
     assert (event.state, node.stored) == (state, 300) and cause in event.error
 
 
-@pytest.mark.parametrize(("options", "max_files", "state", "cause"), [
-    ("to=/ann/a.z", 0, "waiting", "/ann/a.z exists"), ("to=/ann/a.z exists=fail", 0, "failed", "/ann/a.z exists"),
-    ("to=/ann/a.z/x", 0, "waiting", "/ann/a.z is not a directory"), ("to=/ann/out", 1, "waiting", "quota of 1 files")])
+@pytest.mark.parametrize(
+    ("options", "max_files", "state", "cause"),
+    [
+        ("to=/ann/a.z", 0, "waiting", "/ann/a.z exists"),
+        ("to=/ann/a.z exists=fail", 0, "failed", "/ann/a.z exists"),
+        ("to=/ann/a.z/x", 0, "waiting", "/ann/a.z is not a directory"),
+        ("to=/ann/out", 1, "waiting", "quota of 1 files"),
+    ],
+)
 async def test_nothing_is_written_for_a_blocked_target(node, autojump_clock, options, max_files, state, cause):
     node.set_user(max_files=max_files)
     await node.start(500, options)

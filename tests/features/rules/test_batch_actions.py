@@ -54,8 +54,9 @@ async def test_a_marker_in_an_archive_waits_for_the_other_entries(node):
 
 
 async def test_a_failed_file_holds_back_the_marker_and_failure_actions_get_the_whole_batch(node):
-    await node.rule("unzip", "copy to=out/", batch_marker="*.done", results="private",
-                    on_failure=["move to=error-{{count}}/"])
+    await node.rule(
+        "unzip", "copy to=out/", batch_marker="*.done", results="private", on_failure=["move to=error-{{count}}/"]
+    )
     for name, data in ((b"a", archive(b"a")), (b"b", b"bad"), (b"x.done", b"2")):
         node.upload(name, data)
     assert await look(node) and (await node.attempt()).state == "failed"
@@ -71,9 +72,14 @@ async def test_a_marker_without_files_gets_no_archive(node):
     assert list(node.files()) == ["out", "out/x.done"]
 
 
-@pytest.mark.parametrize(("fields", "error"), [
-    ({"batch_marker": "*.done", "on": ["upload", "rename"]}, "only with --on upload"),
-    ({"batch_marker": "!*.csv"}, "which names are markers"), ({}, "count needs --batch-marker")])
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"batch_marker": "*.done", "on": ["upload", "rename"]}, "only with --on upload"),
+        ({"batch_marker": "!*.csv"}, "which names are markers"),
+        ({}, "count needs --batch-marker"),
+    ],
+)
 async def test_a_rule_that_cannot_have_batches_is_refused(node, fields, error):
     with pytest.raises(Exception, match=error):
         await node.rule("copy to={{count}}/", **fields)

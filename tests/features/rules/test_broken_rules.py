@@ -53,11 +53,16 @@ def records(w):
     return [one["target"] for one in w.machine.audit.query(kind="admin") if one["target"].startswith("rule ")]
 
 
-@pytest.mark.parametrize(("fields", "removed", "effect"), [
-    ({"groups": ["a"]}, "group a", "applies to nobody"), ({"folders": ["in"]}, "folder in", "applies to no file"),
-    ({"groups": ["a", "b"]}, "group a", "only to the other groups that it names"),
-    ({"quarantine": "bad"}, "folder bad", "are discarded instead of being quarantined"),
-    ({"quarantine": "bad", "hold": True}, "folder bad", "remain pending instead of being quarantined")])
+@pytest.mark.parametrize(
+    ("fields", "removed", "effect"),
+    [
+        ({"groups": ["a"]}, "group a", "applies to nobody"),
+        ({"folders": ["in"]}, "folder in", "applies to no file"),
+        ({"groups": ["a", "b"]}, "group a", "only to the other groups that it names"),
+        ({"quarantine": "bad"}, "folder bad", "are discarded instead of being quarantined"),
+        ({"quarantine": "bad", "hold": True}, "folder bad", "remain pending instead of being quarantined"),
+    ],
+)
 async def test_an_inspection_is_broken_while_something_that_it_names_is_missing(w, fields, removed, effect):
     assert await add(w, **SCAN, **fields) == [] and broken(w) == []
     (forecast,) = rules_naming({"r": w.machine.rules.all["r"].spec}, *removed.split())
@@ -69,14 +74,24 @@ async def test_an_inspection_is_broken_while_something_that_it_names_is_missing(
     assert broken(w) == []
 
 
-@pytest.mark.parametrize(("action", "says"), [
-    ("move to=/:out/", "target folder out does not exist"), ("copy to=//bob/{{name}}", "target user bob does not"),
-    ("command run='/bin/other x'", "/bin/other is not in commands"),
-    ("webhook url=http://localhost:81/", "localhost:81 is a loopback address and not in rules.allowed_hosts"),
-    ("mail server=::1 from=a@example.com to=b@example.com", "::1 is a loopback address"),
-    ("move to=/:in/", ""), ("move to=out/", ""), ("copy to=/{{user}}/x", ""), ("copy to=/:{{folder}}-done/", ""),
-    ("command run=/opt/allowed/x", ""), ("webhook url=http://localhost/", ""), ("webhook url=http://10.0.0.1/", ""),
-    ("mail server=localhost from=a@example.com to=b@example.com", "")])
+@pytest.mark.parametrize(
+    ("action", "says"),
+    [
+        ("move to=/:out/", "target folder out does not exist"),
+        ("copy to=//bob/{{name}}", "target user bob does not"),
+        ("command run='/bin/other x'", "/bin/other is not in commands"),
+        ("webhook url=http://localhost:81/", "localhost:81 is a loopback address and not in rules.allowed_hosts"),
+        ("mail server=::1 from=a@example.com to=b@example.com", "::1 is a loopback address"),
+        ("move to=/:in/", ""),
+        ("move to=out/", ""),
+        ("copy to=/{{user}}/x", ""),
+        ("copy to=/:{{folder}}-done/", ""),
+        ("command run=/opt/allowed/x", ""),
+        ("webhook url=http://localhost/", ""),
+        ("webhook url=http://10.0.0.1/", ""),
+        ("mail server=localhost from=a@example.com to=b@example.com", ""),
+    ],
+)
 async def test_a_rule_whose_action_cannot_succeed_is_added_with_a_warning(w, action, says):
     w.ok(c.ConfigSet("rules.allowed_hosts", "localhost:80,localhost:587"))
     warnings = [line for line in await add(w, actions=[action]) if line.startswith("rule r: ")]
@@ -94,8 +109,16 @@ async def test_missing_users_do_not_break_an_inspection_and_disabled_rules_are_n
 
 async def test_the_audit_log_has_what_was_added_changed_and_removed(w):
     await add(w, **SCAN, groups=["a", "b"], quarantine="bad")
-    await w.api.do("PATCH", f"{RULES}/r", {"groups": ["a"], "quarantine": "none", "enabled": False,
-                                           "actions": [*SCAN["actions"], "command run=/bin/true"]})
+    await w.api.do(
+        "PATCH",
+        f"{RULES}/r",
+        {
+            "groups": ["a"],
+            "quarantine": "none",
+            "enabled": False,
+            "actions": [*SCAN["actions"], "command run=/bin/true"],
+        },
+    )
     await w.api.do("DELETE", f"{RULES}/r")
     icap = "action 1: icap url=icap://scanner.example/av"
     assert records(w) == [
@@ -103,14 +126,22 @@ async def test_the_audit_log_has_what_was_added_changed_and_removed(w):
         'rule set r: enabled: yes -> no; groups: a,b -> a; quarantine: "bad" -> none; '
         "action 2: none -> command run=/bin/true",
         f"rule remove r: on=inspect; attempts=100; enabled=no; groups=a; parallel=8; {icap}; "
-        "action 2: command run=/bin/true"]
+        "action 2: command run=/bin/true",
+    ]
 
 
-@pytest.mark.parametrize("action", [
-    "webhook url=https://h.example/ secret=@@", "webhook url=https://h.example/ headers='Authorization: @@'",
-    "webhook url=https://h.example/hooks/@@", "webhook url=https://h.example?token=@@",
-    "webhook url=https://h.example/ proxy=http://me:@@@proxy.example:3128",
-    """webhook url=https://h.example/ template='{"key": "@@"}'""", "command run='/bin/curl -u me:@@'"])
+@pytest.mark.parametrize(
+    "action",
+    [
+        "webhook url=https://h.example/ secret=@@",
+        "webhook url=https://h.example/ headers='Authorization: @@'",
+        "webhook url=https://h.example/hooks/@@",
+        "webhook url=https://h.example?token=@@",
+        "webhook url=https://h.example/ proxy=http://me:@@@proxy.example:3128",
+        """webhook url=https://h.example/ template='{"key": "@@"}'""",
+        "command run='/bin/curl -u me:@@'",
+    ],
+)
 async def test_the_audit_log_notes_a_replaced_credential_without_showing_it(w, action):
     await add(w, actions=[action.replace("@@", "hush-1", 1)])
     await w.api.do("PATCH", f"{RULES}/r", {"actions": [action.replace("@@", "hush-2", 1)]})

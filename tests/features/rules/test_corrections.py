@@ -31,6 +31,7 @@ def two_uploads(r, *lines):
 @pytest.fixture
 def push(r, monkeypatch):
     """Returns a function that makes one attempt, and pauses it `before` and `after` each claim."""
+
     async def attempt(partner, number, before=trio.lowlevel.checkpoint, after=trio.lowlevel.checkpoint, **options):
         async def claim(command):
             await before()
@@ -44,8 +45,15 @@ def push(r, monkeypatch):
         monkeypatch.setattr(corrections, "server_of", lambda *_: partner.endpoint)
         event = r.machine.events.get(number)
         work = replace(job(data=b"%d" % number), key=str(number), machine=r.machine, endpoint=endpoint)
-        if await corrections.push_in_order(KIND.perform, SimpleNamespace(value=claim), event, 0, "push",
-                                           checked("push", connection="c", overwrite="yes", **options), work):
+        if await corrections.push_in_order(
+            KIND.perform,
+            SimpleNamespace(value=claim),
+            event,
+            0,
+            "push",
+            checked("push", connection="c", overwrite="yes", **options),
+            work,
+        ):
             r.apply(c.EventAttempt(number, event.turn))
 
     two_uploads(r, "push")

@@ -57,16 +57,27 @@ async def rule(w, **fields):
     await w.api.do("POST", RULES, {"name": "r", "on": ["login"], "actions": ["try secret='hush now'"], **fields})
 
 
-@pytest.mark.parametrize(("fields", "says"), [
-    ({"on": []}, "of the triggers"), ({"actions": []}, "actions"), ({"actions": ["fly"]}, "actions are"),
-    ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quote "), ({"folders": ["f"]}, "no folder"),
-    ({"actions": ["move to={{nmae}}"]}, "unknown placeholder"), ({"actions": ["move to=../a"]}, "without . or .."),
-    ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "does not apply"),
-    ({"on": ["schedule"], "schedule": "61 * * * *"}, "not a schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
-    ({"actions": ["move to=a exists=skip"]}, "exists must be one of"),
-    ({"actions": ["delete file=copy"]}, "file must be source"),
-    ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
-    ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step")])
+@pytest.mark.parametrize(
+    ("fields", "says"),
+    [
+        ({"on": []}, "of the triggers"),
+        ({"actions": []}, "actions"),
+        ({"actions": ["fly"]}, "actions are"),
+        ({"actions": ["move"]}, "needs to="),
+        ({"actions": ["move to='a"]}, "quote "),
+        ({"folders": ["f"]}, "no folder"),
+        ({"actions": ["move to={{nmae}}"]}, "unknown placeholder"),
+        ({"actions": ["move to=../a"]}, "without . or .."),
+        ({"on": ["login"]}, "needs a file"),
+        ({"on": ["login"], "names": "*"}, "does not apply"),
+        ({"on": ["schedule"], "schedule": "61 * * * *"}, "not a schedule"),
+        ({"actions": ["try secret=HIDDEN"]}, "again"),
+        ({"actions": ["move to=a exists=skip"]}, "exists must be one of"),
+        ({"actions": ["delete file=copy"]}, "file must be source"),
+        ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
+        ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step"),
+    ],
+)
 async def test_a_rule_that_could_not_work_gets_a_one_line_error(w, fields, says):
     status, line = await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": ["delete"], **fields})
     assert status == 400 and says in line
@@ -81,18 +92,28 @@ async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
     assert "level 13" in (await w.api.refused("POST", RULES, body | {"actions": ["move to=a/{{sent_name}}"]}))[1]
 
 
-@pytest.mark.parametrize(("actions", "inputs"), [
-    ("encrypt push move delete webhook", [0, 1, 0, 0, 0]), ("encrypt push encrypt command", [0, 1, 0, 3]),
-    ("decrypt encrypt encrypt push", [0, 1, 1, 3]), ("copy push", [0, 0]),
-    ("encrypt copy push:source move:result push:result", [0, 0, 0, 1, 1])])
+@pytest.mark.parametrize(
+    ("actions", "inputs"),
+    [
+        ("encrypt push move delete webhook", [0, 1, 0, 0, 0]),
+        ("encrypt push encrypt command", [0, 1, 0, 3]),
+        ("decrypt encrypt encrypt push", [0, 1, 1, 3]),
+        ("copy push", [0, 0]),
+        ("encrypt copy push:source move:result push:result", [0, 0, 0, 1, 1]),
+    ],
+)
 def test_each_step_gets_the_expected_input_file(actions, inputs):
     steps = [(name, {"file": file}) for name, _, file in (word.partition(":") for word in actions.split())]
     assert input_steps(steps) == inputs
 
 
 async def test_warnings_come_when_a_rule_is_set_and_shown(w):
-    actions = ["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "copy to=out/", "move to=done/ file=source",
-               "webhook url=https://example.com/ secret=hush"]
+    actions = [
+        "encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'",
+        "copy to=out/",
+        "move to=done/ file=source",
+        "webhook url=https://example.com/ secret=hush",
+    ]
     answer = await w.api.do("POST", RULES, {"name": "r", "on": ["upload"], "actions": actions})
     secret, clear_text = answer["warnings"]
     assert "whsec_" in secret and "hush" not in secret and clear_text.startswith("step 2 (copy) gets the source")
@@ -113,8 +134,12 @@ def upload(w, session, name, size):
 
 @pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
 async def test_without_results_the_source_is_not_sent_instead(w, nursery, autojump_clock):
-    await rule(w, on=["upload"], attempts=1,
-               actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"])
+    await rule(
+        w,
+        on=["upload"],
+        attempts=1,
+        actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"],
+    )
     upload(w, w.login("ann"), b"a", 1)
     w.ok(EventStep(1, 0))
     nursery.start_soon(w.deliver)
@@ -146,7 +171,8 @@ async def test_failure_actions_need_the_new_level(w):
 @pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
 @pytest.mark.parametrize(("order", "attempts"), [("session", 2), ("sender", 1)])
 async def test_bad_input_skips_retries_only_with_sender_order_and_its_error_hides_secrets(
-        w, nursery, autojump_clock, order, attempts):
+    w, nursery, autojump_clock, order, attempts
+):
     async def refuse():
         if not w.job.facts["error"]:
             raise Failed("hush now at https://example.com/token", bad_input=True)
@@ -264,8 +290,12 @@ async def test_leader_changes_do_not_duplicate_schedule_expiry_or_member_down_ev
         await leader.report_expiries(NOW_MS + days * DAY_MS)
         await leader.look(NOW_MS + days * DAY_MS)
     assert [event.facts["detail"] for event in w.machine.events.page()][::-1] == [
-        "2023-11-15T05:30:00Z", "the member n2 is down", "the account ann ends at 2023-12-01T00:00:00Z",
-        "2023-11-18T05:30:00Z", "the member n2 is down"]
+        "2023-11-15T05:30:00Z",
+        "the member n2 is down",
+        "the account ann ends at 2023-12-01T00:00:00Z",
+        "2023-11-18T05:30:00Z",
+        "the member n2 is down",
+    ]
     assert "id-n2" not in w.machine.events.owners()
 
 
@@ -281,27 +311,37 @@ async def test_a_six_day_certificate_creates_an_event_only_when_its_renewal_is_o
 async def test_each_expiry_in_the_status_creates_one_event(w):
     await rule(w, on=["expiry"])
     await rule(w, name="own", on=["expiry"], users=["ann"])
-    items = [Expiry(*names, NOW_MS + days * DAY_MS, "", "") for *names, days in (
-        ("certificate", "AS2 partner", "ann", "certificate CN=a", 1),
-        ("certificate", "AS2 partner", "ann", "certificate CN=a", 2), ("api-key", "user", "ann", "API key k", 3),
-        ("api-key", "user", "removed", "API key k", 4), ("account", "user", "ann", "account", 1),
-        ("ssh-key", "user", "ann", "SSH key", 1), ("certificate", "member", "n1", "member certificate", 1))]
+    items = [
+        Expiry(*names, NOW_MS + days * DAY_MS, "", "")
+        for *names, days in (
+            ("certificate", "AS2 partner", "ann", "certificate CN=a", 1),
+            ("certificate", "AS2 partner", "ann", "certificate CN=a", 2),
+            ("api-key", "user", "ann", "API key k", 3),
+            ("api-key", "user", "removed", "API key k", 4),
+            ("account", "user", "ann", "account", 1),
+            ("ssh-key", "user", "ann", "SSH key", 1),
+            ("certificate", "member", "n1", "member certificate", 1),
+        )
+    ]
     leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader"))
     for _ in range(2):
         await RuleScheduler(w.machine, w, leader, dict, dict, urgent=items.copy).report_expiries(NOW_MS)
     assert sorted((event.rule, event.facts["detail"].rpartition("T")[0]) for event in w.machine.events.page()) == [
-        ("own", "the API key k of user ann ends at 2023-11-17"), ("r", "the API key k of user ann ends at 2023-11-17"),
+        ("own", "the API key k of user ann ends at 2023-11-17"),
+        ("r", "the API key k of user ann ends at 2023-11-17"),
         ("r", "the API key k of user removed ends at 2023-11-18"),
         ("r", "the certificate CN=a of AS2 partner ann ends at 2023-11-15"),
-        ("r", "the certificate CN=a of AS2 partner ann ends at 2023-11-16")]
+        ("r", "the certificate CN=a of AS2 partner ann ends at 2023-11-16"),
+    ]
 
 
 async def test_the_leader_deletes_expired_tombstones_on_an_idle_cluster(w):
     await rule(w, on=["upload"])
     upload(w, w.login("ann"), b"a", 1)
     w.ok(EventAction(1, 0, "delete"))
-    watch = RuleScheduler(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})),
-                          dict, dict)
+    watch = RuleScheduler(
+        w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})), dict, dict
+    )
     for after_ms, is_gone in ((20_000, False), (40_000, True)):
         await watch.look(w.machine.now_ms + after_ms)
         assert w.machine.tombstones.is_empty() == is_gone

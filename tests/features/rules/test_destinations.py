@@ -127,15 +127,26 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
 
     async def run(member):
         state = SimpleNamespace(machine=w.machine, subscribe=listeners.append, on_installed=id)
-        failover = Failover(SimpleNamespace(
-            me=member, state=w.state, epoch=w, view=SimpleNamespace(members=w.machine.members.list),
-            driver=SimpleNamespace(cluster_time_ms=lambda: w.now_ms)))
+        failover = Failover(
+            SimpleNamespace(
+                me=member,
+                state=w.state,
+                epoch=w,
+                view=SimpleNamespace(members=w.machine.members.list),
+                driver=SimpleNamespace(cluster_time_ms=lambda: w.now_ms),
+            )
+        )
         failover.candidates = lambda: sorted(set(w.alive) - {member}, key=lambda other: (other < member, other))
         failover.checks = dict.fromkeys(("action", "connection"), partial(w.check, failover))
         nursery.start_soon(failover.tasks()[0].run)
         with w.alive.setdefault(member, trio.CancelScope()):
-            await Delivery(member, state, Services(w.machine, w, w.vault, None, None, member),
-                           available=w.alive.copy, failover=failover).run()
+            await Delivery(
+                member,
+                state,
+                Services(w.machine, w, w.vault, None, None, member),
+                available=w.alive.copy,
+                failover=failover,
+            ).run()
 
     w.state.subscribe(applied)
     for member in IDS:
@@ -143,10 +154,19 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
     return w
 
 
-@pytest.mark.parametrize(("line", "name"), [
-    ("webhook url=HTTPS://Erp.example:443?token=x", "webhook https://erp.example"), ("move to=a/", ""), ("'", ""),
-    ("push server=h:22 user=u", "SFTP server u@h"), ("command run='/bin/x --key y'", "program /bin/x"),
-    ("report to=a@b", "the cluster's mail server"), ("kafka server=k topic=t", "Kafka broker k"), ("webhook", "")])
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("webhook url=HTTPS://Erp.example:443?token=x", "webhook https://erp.example"),
+        ("move to=a/", ""),
+        ("'", ""),
+        ("push server=h:22 user=u", "SFTP server u@h"),
+        ("command run='/bin/x --key y'", "program /bin/x"),
+        ("report to=a@b", "the cluster's mail server"),
+        ("kafka server=k topic=t", "Kafka broker k"),
+        ("webhook", ""),
+    ],
+)
 def test_each_action_is_mapped_to_its_destination(line, name):
     assert target_of(line, "").name == name
 
@@ -178,9 +198,12 @@ async def test_a_stale_password_is_tried_once_until_an_administrator_acts(w, aut
     assert len(w.tried) == 3 + 1 and len(w.commands) < 15 and w.problems() == ["retrying-events"]
     assert w.machine.outages.blocker(w.machine.events.get(9), w.now_ms).endswith("down: wrong password")
     w.behave, version = works, w.machine.connections.get("bank").version
-    await {"set": lambda: w.api.do("PATCH", BANK, {"password": "new"}),
-           "retry": lambda: w.value(c.EventRetry((9,))), "resume": lambda: w.api.do("POST", f"{BANK}/resume"),
-           "test": lambda: w.value(c.ConnectionUsed("bank", version, "test", "n1"))}[remedy]()
+    await {
+        "set": lambda: w.api.do("PATCH", BANK, {"password": "new"}),
+        "retry": lambda: w.value(c.EventRetry((9,))),
+        "resume": lambda: w.api.do("POST", f"{BANK}/resume"),
+        "test": lambda: w.value(c.ConnectionUsed("bank", version, "test", "n1")),
+    }[remedy]()
     await trio.sleep(30)
     assert len(w.tried) - 1 == w.count("done") == 3 + count and not w.problems()
 
@@ -297,8 +320,10 @@ async def test_an_event_that_fails_without_its_own_attempt_runs_its_failure_acti
     assert all("wrong password" in job.facts["error"] for job in w.local)
 
 
-@pytest.mark.parametrize(("command", "runs"), [
-    (c.ConnectionPause("bank", True, 900_000), 2), (c.DestinationReport("connection bank", REFUSED, 99), 1)])
+@pytest.mark.parametrize(
+    ("command", "runs"),
+    [(c.ConnectionPause("bank", True, 900_000), 2), (c.DestinationReport("connection bank", REFUSED, 99), 1)],
+)
 async def test_jobs_wait_for_a_pause_and_probe_a_refused_login_one_at_a_time(w, autojump_clock, command, runs):
     for name in "ab":
         w.ok(c.PullJobSet(name, 0, JobSettings(connection="bank", user="ann", schedule="* * * * *").encode()))

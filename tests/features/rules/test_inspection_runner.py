@@ -18,8 +18,10 @@ async def test_a_bug_gives_an_inconclusive_verdict_for_its_file_only(nursery, au
         del owners[command.held]
 
     state, owners, verdicts = MagicMock(), {1: "a", 2: "a"}, {}
-    state.machine.inspection = SimpleNamespace(case_of_pending=case_of_pending, pending=SimpleNamespace(
-        owners=owners.copy, get=lambda number: SimpleNamespace(number=number, error="")))
+    state.machine.inspection = SimpleNamespace(
+        case_of_pending=case_of_pending,
+        pending=SimpleNamespace(owners=owners.copy, get=lambda number: SimpleNamespace(number=number, error="")),
+    )
     epoch = SimpleNamespace(barrier=AsyncMock(), execute=execute)
     nursery.start_soon(InspectionRunner("a", state, epoch, None, AsyncMock(), None, lambda: ["a"]).run)
     await trio.sleep(10)

@@ -129,8 +129,9 @@ async def test_an_archive_is_unpacked_again_when_its_files_become_results(node):
 
 async def test_a_result_that_a_correction_has_superseded_is_rebuilt_from_the_right_input(node):
     node.refused = {"out"}
-    await node.rule(GUNZIP, "command run=/bin/cat to=out exists=overwrite", f"{PUSH} to=out", results="private",
-                    names="*.gz")
+    await node.rule(
+        GUNZIP, "command run=/bin/cat to=out exists=overwrite", f"{PUSH} to=out", results="private", names="*.gz"
+    )
     node.upload(b"in.gz", gzip.compress(b"old"))
     node.upload(b"out", b"newer")
     assert (await node.attempt()).state == "failed" and node.files()["out"] == b"newer"
@@ -204,23 +205,28 @@ async def test_an_empty_archive_delivers_nothing(node):
 
 
 async def test_inner_archives_keep_their_files_apart(node):
-    await node.run(zipped({"x.zip": zipped(FILES), "e.zip": archive(), "s/y.zip": zipped({"a": b"y"})}), "unzip",
-                   "unzip", PUSH)
+    await node.run(
+        zipped({"x.zip": zipped(FILES), "e.zip": archive(), "s/y.zip": zipped({"a": b"y"})}), "unzip", "unzip", PUSH
+    )
     assert [path for path, _ in node.sent] == ["x/a", "x/d/b", "x/d/c", "s/y/a"]
 
 
 NESTED = zipped({"x.zip": zipped(FILES), "y.zip": zipped(FILES)})
 
 
-@pytest.mark.parametrize(("data", "actions", "terms", "cause"), [
-    (archive(b"a", Item(b"z", crc=1)), ["unzip"], {}, "wrong checksum"),
-    (zipped(FILES), ["unzip limit=10"], {}, "raise limit="),
-    (NESTED, ["unzip", "unzip limit=20"], {}, "raise limit="),
-    (NESTED, ["unzip", "unzip entries=5"], {}, "raise entries="),
-    (zipped(dict.fromkeys("ab", gzip.compress(bytes(600)))), ["unzip", GUNZIP], {"quota_bytes": 1000}, "the quota"),
-    (archive(b"a", b"x.exe"), ["unzip"], {"names": "!*.exe"}, "not allowed"),
-    (gzip.compress(bytes(2000)), [GUNZIP], {"max_upload_bytes": 1000}, "maximum upload size")],
-    ids=lambda value: value if isinstance(value, str) else "")
+@pytest.mark.parametrize(
+    ("data", "actions", "terms", "cause"),
+    [
+        (archive(b"a", Item(b"z", crc=1)), ["unzip"], {}, "wrong checksum"),
+        (zipped(FILES), ["unzip limit=10"], {}, "raise limit="),
+        (NESTED, ["unzip", "unzip limit=20"], {}, "raise limit="),
+        (NESTED, ["unzip", "unzip entries=5"], {}, "raise entries="),
+        (zipped(dict.fromkeys("ab", gzip.compress(bytes(600)))), ["unzip", GUNZIP], {"quota_bytes": 1000}, "the quota"),
+        (archive(b"a", b"x.exe"), ["unzip"], {"names": "!*.exe"}, "not allowed"),
+        (gzip.compress(bytes(2000)), [GUNZIP], {"max_upload_bytes": 1000}, "maximum upload size"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
 async def test_nothing_is_delivered_if_a_limit_is_exceeded(node, data, actions, terms, cause):
     node.set(note="", **terms)
     event = await node.run(data, *actions, PUSH)
@@ -230,9 +236,17 @@ async def test_nothing_is_delivered_if_a_limit_is_exceeded(node, data, actions, 
 
 async def test_an_entry_is_not_copied_into_a_directory_that_is_closed_to_the_sender(node):
     grant = {"folder": "f", "at": "/shared"}
-    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}),
-                              Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
-                              Change("grant", "user", "ann", {**grant, "path": "/d", "rights": "read-only"})])))
+    node.ok(
+        c.Arrange(
+            encode(
+                [
+                    Change("add", "folder", "f", {}),
+                    Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
+                    Change("grant", "user", "ann", {**grant, "path": "/d", "rights": "read-only"}),
+                ]
+            )
+        )
+    )
     assert "user ann may not write /:f/d/b" in (await node.run(zipped(FILES), "unzip", "copy to=/:f/")).error
 
 
@@ -250,16 +264,20 @@ async def test_a_private_result_is_inspected_before_anything_leaves(node, monkey
     assert ("refused" in event.error) == (text == b"bad")
 
 
-@pytest.mark.parametrize(("actions", "inputs", "warning"), [
-    (["zip", "move to=a/", "delete"], [0, 1, 0], ""),
-    (["zip", PUSH, "move to=a/"], [0, 1, 0], ""),
-    (["zip", "move to=a/", "move to=b/"], [0, 1, 0], ""),
-    (["unzip", "copy to=a/", "copy to=b/"], [0, 1, 1], ""),
-    (["unzip", "zip to=a/", "copy to=b/"], [0, 1, 2], ""),
-    (["zip to=a/", "copy to=b/"], [0, 0], ""),
-    (["unzip", PUSH, "copy to=a/"], [0, 1, 1], "publishes the private result"),
-    (["unzip", "delete file=source"], [0, 0], "no step uses the private result of step 1"),
-    (["unzip", f"{PUSH} to=one"], [0, 1], "the same name")])
+@pytest.mark.parametrize(
+    ("actions", "inputs", "warning"),
+    [
+        (["zip", "move to=a/", "delete"], [0, 1, 0], ""),
+        (["zip", PUSH, "move to=a/"], [0, 1, 0], ""),
+        (["zip", "move to=a/", "move to=b/"], [0, 1, 0], ""),
+        (["unzip", "copy to=a/", "copy to=b/"], [0, 1, 1], ""),
+        (["unzip", "zip to=a/", "copy to=b/"], [0, 1, 2], ""),
+        (["zip to=a/", "copy to=b/"], [0, 0], ""),
+        (["unzip", PUSH, "copy to=a/"], [0, 1, 1], "publishes the private result"),
+        (["unzip", "delete file=source"], [0, 0], "no step uses the private result of step 1"),
+        (["unzip", f"{PUSH} to=one"], [0, 1], "the same name"),
+    ],
+)
 async def test_private_results_give_each_action_the_expected_input_and_warning(node, actions, inputs, warning):
     await node.rule(*actions, results="private")
     assert specs.inputs_of(node.machine.rules.all["r"].spec) == inputs
@@ -271,8 +289,9 @@ def test_a_rule_that_would_lose_both_source_and_result_is_refused():
         specs.inputs_of({"results": "private", "actions": [{"line": "unzip"}, {"line": "delete"}]})
 
 
-@pytest.mark.parametrize(("line", "cause"), [("zip name=a/b", "slash"), ("zip name=a to=b", "combined"),
-                                             ("zip name=a", "feature level 14")])
+@pytest.mark.parametrize(
+    ("line", "cause"), [("zip name=a/b", "slash"), ("zip name=a to=b", "combined"), ("zip name=a", "feature level 14")]
+)
 def test_an_unusable_name_is_refused(line, cause):
     with pytest.raises(ValueError, match=cause):
         Action.parse(line).check()
@@ -282,8 +301,13 @@ def test_an_unusable_name_is_refused(line, cause):
 @pytest.mark.parametrize("packs", [False, True])
 async def test_a_batch_keeps_its_names_when_it_is_retried_from_the_error_folder(node, packs):
     node.refused = {"all.zip" if packs else "b"}
-    await node.rule(*["convert newline=crlf", "zip name=all.zip"] * packs, PUSH, results="private",
-                    batch_marker="*.done", on_failure=["move to=errors/{{name}}.bad"])
+    await node.rule(
+        *["convert newline=crlf", "zip name=all.zip"] * packs,
+        PUSH,
+        results="private",
+        batch_marker="*.done",
+        on_failure=["move to=errors/{{name}}.bad"],
+    )
     for name in (b"a", b"b", b"all.done"):
         node.upload(name, b"text\n")
     assert (await node.attempt()).state == "failed" and (await node.attempt(2)).state == "done"

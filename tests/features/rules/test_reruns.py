@@ -29,8 +29,12 @@ class Node(Indexed):
 
     def __init__(self, file):
         super().__init__(file)
-        self.api = Client([*ResendApi(ReplicatedState(self.machine), self, self, self).operations(),
-                           *RuleRuns(self.machine, self).operations()])
+        self.api = Client(
+            [
+                *ResendApi(ReplicatedState(self.machine), self, self, self).operations(),
+                *RuleRuns(self.machine, self).operations(),
+            ]
+        )
 
     async def barrier(self):
         pass
@@ -137,8 +141,12 @@ async def test_a_run_skips_unfinished_files_their_markers_and_the_rules_own_resu
     w.begin(w.ann, "/f/open")
     dry, real = await w.run(dry_run=True), await w.run()
     assert dry == real and [(one["path"], one["skipped"][:20]) for one in real["files"]] == [
-        ("/:f/open", "its upload is not fi"), ("/:f/queued", "event 1 of rule r is"), ("/:f/handled", ""),
-        ("/:f/result", "the rule itself has "), ("/:f/marker", "it may be the marker")]
+        ("/:f/open", "its upload is not fi"),
+        ("/:f/queued", "event 1 of rule r is"),
+        ("/:f/handled", ""),
+        ("/:f/result", "the rule itself has "),
+        ("/:f/marker", "it may be the marker"),
+    ]
 
 
 async def test_a_manual_rule_run_does_not_count_as_the_arrival_of_an_expected_file():

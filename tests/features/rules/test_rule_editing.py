@@ -79,12 +79,19 @@ async def test_secrets_follow_their_actions_when_equal_lines_are_reordered_and_r
     assert stored(w, "secret") == ["three", None, "one"]
 
 
-@pytest.mark.parametrize("change", [
-    {"options": {"url": "https://other.example.com/in"}}, {"stored": 2}, {"stored": 0}, {"stored": 99},
-    {"options": {"url": "https://example.com/in", "timeout": "9s"}},
-    {"options": {"url": "https://example.com/in", "proxy": "http://other.example.com:1"}, "secrets": ["headers"]},
-    {"options": {"url": "https://example.com/in", "proxy": "HIDDEN"}, "secrets": ["headers"]},
-    {"secrets": ["headers"]}])
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"options": {"url": "https://other.example.com/in"}},
+        {"stored": 2},
+        {"stored": 0},
+        {"stored": 99},
+        {"options": {"url": "https://example.com/in", "timeout": "9s"}},
+        {"options": {"url": "https://example.com/in", "proxy": "http://other.example.com:1"}, "secrets": ["headers"]},
+        {"options": {"url": "https://example.com/in", "proxy": "HIDDEN"}, "secrets": ["headers"]},
+        {"secrets": ["headers"]},
+    ],
+)
 async def test_a_stored_secret_is_not_kept_if_anything_else_of_its_action_changes(w, change):
     step, _ = (await added(w, f"{HOOK} headers='A: b' proxy=http://proxy.example.com:1", "delete"))["steps"]
     status, text = await w.api.refused("PATCH", f"{RULES}/r", {"steps": [step | change]})
@@ -93,17 +100,29 @@ async def test_a_stored_secret_is_not_kept_if_anything_else_of_its_action_change
     assert (error["step"], error["field"]) == (1, "headers")
 
 
-@pytest.mark.parametrize("text", ["@/etc/hostname", "@env:HOME", "HIDDEN", "it's \"a\" $(b)\n\\"])
+@pytest.mark.parametrize("text", ["@/etc/hostname", "@env:HOME", "HIDDEN", 'it\'s "a" $(b)\n\\'])
 async def test_the_values_of_a_step_are_literal(w, text):
     options = {"url": "https://example.com/in", "secret": text, "template": text, "type": "text/plain"}
     await w.api.do("POST", RULES, {"name": "r", "on": ["login"], "steps": [{"kind": "webhook", "options": options}]})
     assert stored(w, "secret") == stored(w, "template") == [text]
 
 
-@pytest.mark.parametrize("step", [
-    {}, {"kind": "fly"}, {"kind": ["delete"]}, {"kind": "delete", "options": []}, {"kind": "delete", "stored": "1"},
-    {"kind": "move", "options": {"to": 1}}, {"kind": "move", "options": {"to=a b": "c"}}, {"kind": "delete", "x": 1},
-    {"kind": "move", "secrets": ["to"]}, {"kind": "delete", "secrets": "a"}, "delete"])
+@pytest.mark.parametrize(
+    "step",
+    [
+        {},
+        {"kind": "fly"},
+        {"kind": ["delete"]},
+        {"kind": "delete", "options": []},
+        {"kind": "delete", "stored": "1"},
+        {"kind": "move", "options": {"to": 1}},
+        {"kind": "move", "options": {"to=a b": "c"}},
+        {"kind": "delete", "x": 1},
+        {"kind": "move", "secrets": ["to"]},
+        {"kind": "delete", "secrets": "a"},
+        "delete",
+    ],
+)
 async def test_a_malformed_step_is_refused(w, step):
     assert (await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "steps": [step]}))[0] == 400
 
@@ -123,16 +142,33 @@ def mail(**options):
     return {"steps": [{"kind": "mail", "options": {"server": "s", "from": "a@b", "to": "c@d", **options}}]}
 
 
-@pytest.mark.parametrize(("draft", "causes"), [
-    (hook(url=""), [(2, "url")]), (hook(url="ftp://x"), [(2, "url")]), (hook(secret="whsec_!"), [(2, "secret")]),
-    (hook(headers="Host: x"), [(2, "headers")]), (hook(template="{{nmae}}"), [(2, "template")]),
-    (hook(timeout="soon"), [(2, "timeout")]), (hook(ca="x"), [(2, "ca")]), (hook(proxy="x"), [(2, "proxy")]),
-    (hook(file="result"), [(2, "file")]), (mail(to="x"), [(1, "to")]), (mail(**{"from": "x"}), [(1, "from")]),
-    (mail(user="u"), [(1, "user")]), ({"steps": [{"kind": "command", "options": {"run": "ls"}}]}, [(1, "run")]),
-    ({"name": "a/b"}, [(0, "name")]), ({"on": []}, [(0, "on")]), ({"steps": []}, [(0, "steps")]),
-    ({"on": ["login"]}, [(1, "")]), ({"min_bytes": 2, "max_bytes": 1}, [(0, "min_bytes")]),
-    ({"folders": ["f"], "networks": "x", "schedule": "61 * * * *", **hook(url="")},
-     [(0, "folders"), (0, "networks"), (0, "schedule"), (2, "url")])])
+@pytest.mark.parametrize(
+    ("draft", "causes"),
+    [
+        (hook(url=""), [(2, "url")]),
+        (hook(url="ftp://x"), [(2, "url")]),
+        (hook(secret="whsec_!"), [(2, "secret")]),
+        (hook(headers="Host: x"), [(2, "headers")]),
+        (hook(template="{{nmae}}"), [(2, "template")]),
+        (hook(timeout="soon"), [(2, "timeout")]),
+        (hook(ca="x"), [(2, "ca")]),
+        (hook(proxy="x"), [(2, "proxy")]),
+        (hook(file="result"), [(2, "file")]),
+        (mail(to="x"), [(1, "to")]),
+        (mail(**{"from": "x"}), [(1, "from")]),
+        (mail(user="u"), [(1, "user")]),
+        ({"steps": [{"kind": "command", "options": {"run": "ls"}}]}, [(1, "run")]),
+        ({"name": "a/b"}, [(0, "name")]),
+        ({"on": []}, [(0, "on")]),
+        ({"steps": []}, [(0, "steps")]),
+        ({"on": ["login"]}, [(1, "")]),
+        ({"min_bytes": 2, "max_bytes": 1}, [(0, "min_bytes")]),
+        (
+            {"folders": ["f"], "networks": "x", "schedule": "61 * * * *", **hook(url="")},
+            [(0, "folders"), (0, "networks"), (0, "schedule"), (2, "url")],
+        ),
+    ],
+)
 async def test_each_error_of_a_draft_names_its_cause(w, draft, causes):
     body = {"name": "r", "new": True, "on": ["upload"], "steps": [{"kind": "delete"}], **draft}
     assert [(one["step"], one["field"]) for one in (await w.api.do("POST", CHECK, body))["errors"]] == causes
@@ -140,8 +176,19 @@ async def test_each_error_of_a_draft_names_its_cause(w, draft, causes):
 
 async def test_a_check_commits_nothing_and_gives_the_next_run_and_a_command_without_secrets(w):
     step = {"kind": "webhook", "options": {"url": "https://example.com/?a='\" b", "secret": "sesame"}}
-    checked = await w.api.do("POST", CHECK, {"name": "it's", "new": True, "on": ["schedule"], "enabled": False,
-                                             "schedule": "30 6 * * * Asia/Tokyo", "attempts": 3, "steps": [step]})
+    checked = await w.api.do(
+        "POST",
+        CHECK,
+        {
+            "name": "it's",
+            "new": True,
+            "on": ["schedule"],
+            "enabled": False,
+            "schedule": "30 6 * * * Asia/Tokyo",
+            "attempts": 3,
+            "steps": [step],
+        },
+    )
     assert not checked["errors"] and not w.commands and "sesame" not in str(checked)
     assert "T21:30:00" in checked["next_run"] and "does not begin with whsec_" in checked["warnings"][0]
     _, verb, *words = shlex.split(checked["command"])

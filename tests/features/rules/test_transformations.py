@@ -34,58 +34,96 @@ async def test_unpacked_files_trigger_other_rules_with_markers_last(node):
     await node.rule("delete", name="next", names="!in.zip")
     event = await node.unzip(archive(Item(b"done", b""), b"d/a", b"empty/", Item(b"inner.zip", THREE)))
     assert event.state == "done"
-    assert node.files() == {"in": None, "in/d": None, "in/d/a": b"data", "in/done": b"", "in/empty": None,
-                            "in/inner.zip": THREE}
+    assert node.files() == {
+        "in": None,
+        "in/d": None,
+        "in/d/a": b"data",
+        "in/done": b"",
+        "in/empty": None,
+        "in/inner.zip": THREE,
+    }
     assert node.events_of("next") == ["/ann/in/d/a", "/ann/in/inner.zip", "/ann/in/done"]
     assert node.events_of("r") == ["/ann/in.zip"], "the archive in the archive does not trigger the same rule"
     assert node.machine.catalog.stored("user", "ann") == (3, 4 + len(THREE))
 
 
-@pytest.mark.parametrize(("data", "options", "terms", "state", "cause"), [
-    (archive(b"d/a", Item(b"z", crc=1)), "", {}, "failed", "z has a wrong checksum"),
-    (archive(b"d/a", b"../z"), "", {}, "failed", "outside the target"),
-    (THREE, "limit=11", {}, "failed", "raise limit="),
-    (THREE, "entries=3", {}, "failed", "raise entries="),
-    (archive(b"a", Item(b"z", bytes(900))), "", {"max_upload_bytes": 800}, "failed", "maximum upload size"),
-    (archive(b"a", Item(b"z", bytes(900))), "", {"quota_bytes": 800}, "failed", "larger than the quota"),
-    (archive(b"d/a", b"d/z.EXE"), "", {"names": "!*.exe,!d"}, "failed", "'d/z.EXE' is not allowed for user ann"),
-    (THREE, "", {"quota_bytes": len(THREE) + 11}, "waiting", "12 bytes are needed and 11 are free"),
-    (THREE, "", {"max_files": 3}, "waiting", "3 needed, 2 free"),
-    (THREE, "", {"max_directories": 1}, "waiting", "2 needed, 1 free"),
-    (THREE, "to=/:gone/", {}, "waiting", "no folder"),
-    (archive(b"a", b"in.zip"), "to=.", {}, "waiting", "/ann/in.zip exists"),
-    (archive(b"a", b"in.zip"), "to=. exists=fail", {}, "failed", "/ann/in.zip exists"),
-    (archive(b"a", b"in.zip/b"), "to=. exists=overwrite", {}, "waiting", "/ann/in.zip is not a directory")],
-    ids=lambda value: "" if isinstance(value, bytes | dict) else value)
-async def test_an_archive_that_cannot_be_unpacked_completely_stores_nothing_and_is_kept(node, data, options, terms,
-                                                                                       state, cause):
+@pytest.mark.parametrize(
+    ("data", "options", "terms", "state", "cause"),
+    [
+        (archive(b"d/a", Item(b"z", crc=1)), "", {}, "failed", "z has a wrong checksum"),
+        (archive(b"d/a", b"../z"), "", {}, "failed", "outside the target"),
+        (THREE, "limit=11", {}, "failed", "raise limit="),
+        (THREE, "entries=3", {}, "failed", "raise entries="),
+        (archive(b"a", Item(b"z", bytes(900))), "", {"max_upload_bytes": 800}, "failed", "maximum upload size"),
+        (archive(b"a", Item(b"z", bytes(900))), "", {"quota_bytes": 800}, "failed", "larger than the quota"),
+        (archive(b"d/a", b"d/z.EXE"), "", {"names": "!*.exe,!d"}, "failed", "'d/z.EXE' is not allowed for user ann"),
+        (THREE, "", {"quota_bytes": len(THREE) + 11}, "waiting", "12 bytes are needed and 11 are free"),
+        (THREE, "", {"max_files": 3}, "waiting", "3 needed, 2 free"),
+        (THREE, "", {"max_directories": 1}, "waiting", "2 needed, 1 free"),
+        (THREE, "to=/:gone/", {}, "waiting", "no folder"),
+        (archive(b"a", b"in.zip"), "to=.", {}, "waiting", "/ann/in.zip exists"),
+        (archive(b"a", b"in.zip"), "to=. exists=fail", {}, "failed", "/ann/in.zip exists"),
+        (archive(b"a", b"in.zip/b"), "to=. exists=overwrite", {}, "waiting", "/ann/in.zip is not a directory"),
+    ],
+    ids=lambda value: "" if isinstance(value, bytes | dict) else value,
+)
+async def test_an_archive_that_cannot_be_unpacked_completely_stores_nothing_and_is_kept(
+    node, data, options, terms, state, cause
+):
     node.set(note="", **terms)
     event = await node.unzip(data, options)
     assert event.state == state and cause in event.error
     assert node.files() == {"in.zip": data} and len(node.stored) == 2
 
 
-@pytest.mark.parametrize(("entry", "to", "is_refused"), [
-    (b"a", "/:f/{{stem}}/", True), (b"in/a", "/:f/", True), (b"in/d/", "/:f/", True), (b"shared/a", ".", True),
-    (b"a", "/:f/in/", False), (b"a", "/:f/in/{{stem}}/", False), (b"a", "/:f/", False)])
-async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_closed_to_the_sender(node, entry, to,
-                                                                                                    is_refused):
+@pytest.mark.parametrize(
+    ("entry", "to", "is_refused"),
+    [
+        (b"a", "/:f/{{stem}}/", True),
+        (b"in/a", "/:f/", True),
+        (b"in/d/", "/:f/", True),
+        (b"shared/a", ".", True),
+        (b"a", "/:f/in/", False),
+        (b"a", "/:f/in/{{stem}}/", False),
+        (b"a", "/:f/", False),
+    ],
+)
+async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_closed_to_the_sender(
+    node, entry, to, is_refused
+):
     grant = {"folder": "f", "at": "/shared"}
-    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}),
-                              Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
-                              Change("grant", "user", "ann", {**grant, "path": "/in", "rights": "read-only"})])))
+    node.ok(
+        c.Arrange(
+            encode(
+                [
+                    Change("add", "folder", "f", {}),
+                    Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
+                    Change("grant", "user", "ann", {**grant, "path": "/in", "rights": "read-only"}),
+                ]
+            )
+        )
+    )
     event = await node.unzip(archive(b"first", entry), f"to={to}")
     assert ("user ann may not write" in event.error, event.state) == (is_refused, "failed" if is_refused else "done")
     assert node.machine.catalog.stored("folder", "f")[0] == (0 if is_refused else 2)
 
 
-@pytest.mark.parametrize(("entry", "cause"), [(b"closed/a", "may not write"), (b"x.exe", "the removed user ann"),
-                                              (b"a.csv", "")])
+@pytest.mark.parametrize(
+    ("entry", "cause"), [(b"closed/a", "may not write"), (b"x.exe", "the removed user ann"), (b"a.csv", "")]
+)
 async def test_a_removed_senders_rights_and_names_still_apply_to_an_archive(tmp_path, entry, cause):
     node, grant = Node(tmp_path, RELEASE_0_5), {"folder": "f", "at": "/shared"}
-    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}),
-                              Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
-                              Change("grant", "user", "ann", {**grant, "path": "/closed", "rights": "none"})])))
+    node.ok(
+        c.Arrange(
+            encode(
+                [
+                    Change("add", "folder", "f", {}),
+                    Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
+                    Change("grant", "user", "ann", {**grant, "path": "/closed", "rights": "none"}),
+                ]
+            )
+        )
+    )
     node.set(names="*.zip,!*.exe")
     await node.rule("unzip to=.", names="*.zip")
     node.upload(b"shared/in.zip", archive(b"first", entry))
@@ -187,8 +225,11 @@ async def test_all_files_are_inspected_once_before_any_is_published(node, monkey
     event = await node.unzip(archive(b"a.csv", b"b.exe", Item(b"c.exe", last)))
     assert (event.state, seen) == (state, ["b.exe", "c.exe"])
     assert len(node.files()) == (4 if state == "done" else 1)
-    assert node.machine.catalog.stored("folder", "jail")[0] == ("c.exe: the file is refused: Eicar" in event.error) == (
-        last == b"virus")
+    assert (
+        node.machine.catalog.stored("folder", "jail")[0]
+        == ("c.exe: the file is refused: Eicar" in event.error)
+        == (last == b"virus")
+    )
 
 
 async def test_conversions_pass_their_results_on_and_do_not_trigger_their_own_rule(node):
@@ -199,12 +240,17 @@ async def test_conversions_pass_their_results_on_and_do_not_trigger_their_own_ru
     assert gzip.decompress(files["ä.csv.gz"]) == b"data" and files["out/ä.csv.gz"] == files["ä.csv.gz"]
     assert zipfile.ZipFile(io.BytesIO(files["ä.csv.gz.zip"])).read("ä.csv.gz") == files["ä.csv.gz"]
     [test] = (await node.api.get(f"{RULES}/r/test", event=1))["tests"]
-    assert test["actions"] == ["run /bin/gzip, and store its output as /ann/ä.csv.gz",
-                               "zip /ann/ä.csv.gz to /ann/ä.csv.gz.zip", "unzip /ann/ä.csv.gz.zip to /ann/out/"]
+    assert test["actions"] == [
+        "run /bin/gzip, and store its output as /ann/ä.csv.gz",
+        "zip /ann/ä.csv.gz to /ann/ä.csv.gz.zip",
+        "unzip /ann/ä.csv.gz.zip to /ann/out/",
+    ]
 
 
-@pytest.mark.parametrize(("script", "state", "cause"), [
-    ("cat; exit 3", "waiting", "status 3: no error message"), ("yes", "failed", "raise limit=")])
+@pytest.mark.parametrize(
+    ("script", "state", "cause"),
+    [("cat; exit 3", "waiting", "status 3: no error message"), ("yes", "failed", "raise limit=")],
+)
 async def test_the_output_of_a_program_that_fails_is_not_published(node, script, state, cause):
     await node.rule(f"command run=\"/bin/sh -c '{script}'\" to=out limit=1KiB")
     node.upload(b"a", b"confidential")
@@ -213,14 +259,21 @@ async def test_the_output_of_a_program_that_fails_is_not_published(node, script,
     assert event.state == state and cause in event.error and list(node.files()) == ["a"]
 
 
-@pytest.mark.parametrize(("on", "actions", "says"), [
-    ("upload", ["unzip entries=0"], "entries must"), ("upload", ["unzip encoding=utf-16"], "encoding must"),
-    ("upload", ["unzip encoding=hex"], "encoding must"), ("upload", ["unzip to=/"], "to must"),
-    ("upload", ["unzip to=../a"], "to must"), ("upload", ["zip limit=0"], "limit must"),
-    ("upload", ["unzip", "delete file=result"], "needs an earlier step"),
-    ("upload", ["command run=/bin/true", "delete file=result"], "needs an earlier step"),
-    ("login", ["command run=/bin/true to=a"], "works only with"),
-    ("inspect", ["command run=/bin/true to=a"], "works only with")])
+@pytest.mark.parametrize(
+    ("on", "actions", "says"),
+    [
+        ("upload", ["unzip entries=0"], "entries must"),
+        ("upload", ["unzip encoding=utf-16"], "encoding must"),
+        ("upload", ["unzip encoding=hex"], "encoding must"),
+        ("upload", ["unzip to=/"], "to must"),
+        ("upload", ["unzip to=../a"], "to must"),
+        ("upload", ["zip limit=0"], "limit must"),
+        ("upload", ["unzip", "delete file=result"], "needs an earlier step"),
+        ("upload", ["command run=/bin/true", "delete file=result"], "needs an earlier step"),
+        ("login", ["command run=/bin/true to=a"], "works only with"),
+        ("inspect", ["command run=/bin/true to=a"], "works only with"),
+    ],
+)
 async def test_a_rule_that_could_not_work_is_refused(node, on, actions, says):
     assert says in (await node.api.refused("POST", RULES, {"name": "r", "on": [on], "actions": actions}))[1]
 
@@ -233,12 +286,21 @@ async def test_a_step_that_would_send_the_archive_instead_of_its_files_gets_a_wa
 async def test_transforming_actions_need_feature_level_13(tmp_path):
     node = Node(tmp_path, RELEASE_0_4 - 1)
     for action in ("zip", "unzip", "command run=/bin/true to=a", "command run=/bin/true limit=1GiB"):
-        assert "level 13" in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"],
-                                                                     "actions": [action]}))[1]
+        assert (
+            "level 13"
+            in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": [action]}))[1]
+        )
 
 
-@pytest.mark.parametrize("action", ["convert newline=lf", "unzip password=", "move to={{ext}}/",
-                                    "webhook url=https://example.com/ headers='A: {{date@UTC}}'"])
+@pytest.mark.parametrize(
+    "action",
+    [
+        "convert newline=lf",
+        "unzip password=",
+        "move to={{ext}}/",
+        "webhook url=https://example.com/ headers='A: {{date@UTC}}'",
+    ],
+)
 async def test_new_formats_need_their_feature_level(node, action):
     with pytest.raises(AssertionError, match="feature level 14"):
         await node.rule(action)

@@ -51,15 +51,18 @@ def office(tmp_path):
     office.machine.close()
 
 
-@pytest.mark.parametrize(("grants", "readers"), [
-    ([], ""),
-    ([{"at": "/prices", "rights": "read,list"}], "partner"),
-    ([{"rights": "write"}], ""),
-    ([{"path": "/Sent"}], "partner"),
-    ([{"path": "/Se"}], ""),
-    ([{"subdirectory": "/{user}"}], ""),
-    ([{}, {"path": "/Sent", "rights": "list"}], ""),
-])
+@pytest.mark.parametrize(
+    ("grants", "readers"),
+    [
+        ([], ""),
+        ([{"at": "/prices", "rights": "read,list"}], "partner"),
+        ([{"rights": "write"}], ""),
+        ([{"path": "/Sent"}], "partner"),
+        ([{"path": "/Se"}], ""),
+        ([{"subdirectory": "/{user}"}], ""),
+        ([{}, {"path": "/Sent", "rights": "list"}], ""),
+    ],
+)
 def test_only_users_with_the_right_to_read_are_named_and_reported(office, grants, readers):
     office.grant("user clerk")
     for grant in grants:

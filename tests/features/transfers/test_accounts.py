@@ -30,8 +30,12 @@ class Site(Partners):
         self.rise(level)
         self.ok(c.AdminTokenAdd("desk", "manager", "0" * 64))
         self.change(("add", "group", "ours", {"managers": ["token:desk"]}), ("join", "user", "acme", {"group": "ours"}))
-        apis = (TransfersApi(self.state, self.transfers), AuditApi(self.state, self, self.reader), self.evidence,
-                ReportsApi(self.state, self.transfers, self.reader, self.evidence.signing_key, self.read))
+        apis = (
+            TransfersApi(self.state, self.transfers),
+            AuditApi(self.state, self, self.reader),
+            self.evidence,
+            ReportsApi(self.state, self.transfers, self.reader, self.evidence.signing_key, self.read),
+        )
         self.api = Client([one for api in apis for one in api.operations()], self.authenticate)
         self.api.token = "any"
 
@@ -78,8 +82,11 @@ async def test_history_follows_two_users_who_swap_their_names(w):
     w.put("bolt", "b")
     w.put("bolt", "c")
     w.put("acme", "y")
-    for query, files in (({"user": "bolt"}, "abc"), ({"user": "acme"}, "xy"),
-                         ({"user": "acme", "any_holder": "true"}, "ay")):
+    for query, files in (
+        ({"user": "bolt"}, "abc"),
+        ({"user": "acme"}, "xy"),
+        ({"user": "acme", "any_holder": "true"}, "ay"),
+    ):
         assert await w.files(**query) == files
         for route in ("/audit", "/audit/search", "/audit/chain"):
             answer = await w.get(route, kind="publish", **query)
@@ -161,7 +168,9 @@ async def test_a_manager_learns_nothing_about_other_users_of_a_shared_folder(w):
     for number in (*foreign, "999"):
         for route in ("", "/receipt"):
             assert await w.api.refused("GET", f"{V1}/transfers/{number}{route}") == (
-                404, f"there is no transfer {number}; see raftmft transfer list")
+                404,
+                f"there is no transfer {number}; see raftmft transfer list",
+            )
     assert await w.uploads() == await w.uploads(group="ours") == {"acme": 1}
     assert (await w.api.refused("GET", f"{V1}/reports/transfers?date=2023-10-01&user=bolt"))[0] == 404
     w.change(("leave", "user", "acme", {"group": "ours"}))

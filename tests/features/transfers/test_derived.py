@@ -50,8 +50,13 @@ def test_every_name_in_a_chain_of_rules_finds_the_upload_once(w):
     assert found(w, "/copy.csv") == found(w, "/bob/*") == [("/ann/a.pgp", "/bob/copy.csv")]
     assert found(w, "/:g/*") == found(w, "*.csv", folder="g", user="ann") == [("/ann/a.pgp", "/:g/moved.csv")]
     assert found(w, "*.*") == [("/ann/a.pgp",)]
-    for filters in ({"user": "bob"}, {"kind": "download"}, {"failed": True}, {"folder": "g"},
-                    {"before": w.transfers()[0].id}):
+    for filters in (
+        {"user": "bob"},
+        {"kind": "download"},
+        {"failed": True},
+        {"folder": "g"},
+        {"before": w.transfers()[0].id},
+    ):
         assert found(w, "plain.csv", **filters) == [], filters
     assert len(w.transfers()) == 11 and w.transfers(folder="g") == []
 
@@ -94,8 +99,14 @@ def test_one_of_10000_entries_is_found_and_followed_to_its_download(tmp_path, mo
     state.db.execute("BEGIN")
     for number in range(10_000):
         state.index = state.applied = state.applied + 1
-        audit.record("copy", user="rule:unpack", path="/ann/all.zip", target=f"/ann/in/{number}.csv", size=1,
-                     outcome=Unpacked(1, upload).text)
+        audit.record(
+            "copy",
+            user="rule:unpack",
+            path="/ann/all.zip",
+            target=f"/ann/in/{number}.csv",
+            size=1,
+            outcome=Unpacked(1, upload).text,
+        )
     state.save()
     state.db.execute("COMMIT")
     node.upload("/in/4711.csv", kind="rename", target="/in/invoice")

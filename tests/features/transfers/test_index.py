@@ -52,8 +52,9 @@ def test_a_glob_matches_like_a_shell_pattern_or_as_a_literal_name():
     for _ in range(1000):
         pattern = "".join(rng.choices([*"abÉ.**?[\\", "[ab]", "[!a]", "[a-z]", "[]]"], k=rng.randrange(1, 6)))
         found = {text.count("\n", 0, at) for at in Glob(pattern).lines(text, 0, len(text) - 1)}
-        assert found == {number for number, line in enumerate(lines)
-                         if fnmatchcase(line, pattern.lower()) or line == pattern.lower()}, pattern
+        assert found == {
+            number for number, line in enumerate(lines) if fnmatchcase(line, pattern.lower()) or line == pattern.lower()
+        }, pattern
 
 
 def test_many_stars_do_not_take_exponential_time():
@@ -71,19 +72,27 @@ async def test_every_combination_of_filters_selects_exactly_its_rows_from_stored
     rows = (await node.api.get(LIST))["transfers"]
     filters = [
         {("user", user): lambda row, user=user: row["user"] == user for user in ("ann", "nobody")},
-        {("name", "order*.CSV"): lambda row: re.fullmatch("Order.*csv", row["name"]),
-         ("name", "in/*1*"): lambda row: re.match("/in/.*1", row["path"]),
-         ("name", "/:g/out/*"): lambda row: row["location"].startswith("/:g/out/")},
-        {("failed", "true"): lambda row: row["result"] == "failed",
-         ("kind", "upload"): lambda row: row["kind"] == "upload"},
+        {
+            ("name", "order*.CSV"): lambda row: re.fullmatch("Order.*csv", row["name"]),
+            ("name", "in/*1*"): lambda row: re.match("/in/.*1", row["path"]),
+            ("name", "/:g/out/*"): lambda row: row["location"].startswith("/:g/out/"),
+        },
+        {
+            ("failed", "true"): lambda row: row["result"] == "failed",
+            ("kind", "upload"): lambda row: row["kind"] == "upload",
+        },
         {("folder", "f"): lambda row: row["location"].startswith("/:f/")},
-        {("since", iso(NOW_MS + 20_000)): lambda row: row["time"] >= iso(NOW_MS + 20_000),
-         ("until", iso(NOW_MS + 50_000)): lambda row: row["time"] < iso(NOW_MS + 50_000)}]
+        {
+            ("since", iso(NOW_MS + 20_000)): lambda row: row["time"] >= iso(NOW_MS + 20_000),
+            ("until", iso(NOW_MS + 50_000)): lambda row: row["time"] < iso(NOW_MS + 50_000),
+        },
+    ]
     assert len(rows) == 70
     for chosen in product(*([None, *choices.items()] for choices in filters)):
         given = dict(filter(None, chosen))
         assert await node.paths(**dict(list(given))) == [
-            row["path"] for row in rows if all(fits(row) for fits in given.values())], list(given)
+            row["path"] for row in rows if all(fits(row) for fits in given.values())
+        ], list(given)
 
 
 async def test_a_change_to_an_old_row_reaches_its_stored_block(node, monkeypatch):
@@ -107,7 +116,9 @@ async def test_a_transfer_names_its_audit_record_also_when_that_is_packed(node):
 async def test_bad_requests_get_a_one_line_error(node):
     for wrong in ("1", "1.0", "x", "9" * 40):
         assert await node.api.refused("GET", f"{LIST}/{wrong}") == (
-            404, f"there is no transfer {wrong}; see raftmft transfer list")
+            404,
+            f"there is no transfer {wrong}; see raftmft transfer list",
+        )
     assert "id of a transfer" in (await node.api.refused("GET", f"{LIST}?before=x"))[1]
     viewer = Client(node.operations, bearer("viewer"))
     viewer.token = "secret"
@@ -118,8 +129,10 @@ async def test_bad_requests_get_a_one_line_error(node):
 def test_list_shows_the_reason_and_says_how_to_continue(node):
     node.grow(3)
     node.upload("/a.exe", kind="upload_failed", outcome="name not allowed (2 times): *.exe is refused")
-    assert re.search(r"upload +sftp +ann +/a.exe +1 B +failed \(2 times\) +name not allowed: \*.exe is refused",
-                     run("list --failed").stdout)
+    assert re.search(
+        r"upload +sftp +ann +/a.exe +1 B +failed \(2 times\) +name not allowed: \*.exe is refused",
+        run("list --failed").stdout,
+    )
     pages = [run("list --limit 3 -o json")]
     pages.append(run(f"list --limit 3 -o json --before {json.loads(pages[0].stdout)['next']}"))
     assert [one["path"] for page in pages for one in json.loads(page.stdout)["transfers"]] == ["/a.exe", *names(3)]
@@ -136,8 +149,11 @@ def test_show_prints_where_the_file_is_and_its_timeline(node):
 
 
 def test_the_audit_commands_accept_the_panels_word_for_each_kind(node):
-    texts = "".join(path.read_text() for path in sorted(Path(raftmft.__file__).parent.glob("web/**/*.js"))
-                    if "texts" in str(path.relative_to(Path(raftmft.__file__).parent)))
+    texts = "".join(
+        path.read_text()
+        for path in sorted(Path(raftmft.__file__).parent.glob("web/**/*.js"))
+        if "texts" in str(path.relative_to(Path(raftmft.__file__).parent))
+    )
     words = dict(re.findall(r'(\w+): "([^"]*)"', "".join(re.findall(r"\n  words: \{(.*?)\}", texts, re.DOTALL))))
     assert words["publish"] == "upload" and [stored_kind(words.get(kind, kind)) for kind in KINDS] == list(KINDS)
     node.upload("/a")
@@ -201,8 +217,9 @@ async def test_cancellation_interrupts_a_query(node):
 
     def count(db):
         trio.from_thread.run_sync(scope.cancel)
-        finished.extend(db.execute("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000000) "
-                                   "SELECT count(*) FROM n"))
+        finished.extend(
+            db.execute("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000000) SELECT count(*) FROM n")
+        )
 
     node.grow(1)
     with trio.CancelScope() as scope:
@@ -241,14 +258,22 @@ def sql(statement):
     def damage(path):
         with closing(sqlite3.connect(path, isolation_level=None)) as db:
             db.execute(statement)
+
     return damage
 
 
 @pytest.mark.parametrize("is_running", [True, False])
-@pytest.mark.parametrize("damage", [
-    Path.unlink, lambda path: path.write_bytes(b""), lambda path: path.write_bytes(b"junk" * 5000),
-    lambda path: path.write_bytes(path.read_bytes()[:8192].ljust(path.stat().st_size, b"\xff")),
-    sql("PRAGMA user_version = 999"), sql("DELETE FROM position")])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        Path.unlink,
+        lambda path: path.write_bytes(b""),
+        lambda path: path.write_bytes(b"junk" * 5000),
+        lambda path: path.write_bytes(path.read_bytes()[:8192].ljust(path.stat().st_size, b"\xff")),
+        sql("PRAGMA user_version = 999"),
+        sql("DELETE FROM position"),
+    ],
+)
 async def test_a_damaged_file_is_rebuilt(node, damage, is_running):
     node.grow(20)
     await node.paths()
@@ -272,8 +297,11 @@ async def test_only_a_crash_in_an_earlier_boot_of_the_host_causes_a_rebuild(node
     node.grow(3)
     await node.paths()
     sql("UPDATE transfers SET path = '/stale'")(node.path)
-    for had_crashed, boot, expected in ((True, database.boot_id(), ["/stale"] * 3), (False, "later", ["/stale"] * 3),
-                                        (True, "later", names(3))):
+    for had_crashed, boot, expected in (
+        (True, database.boot_id(), ["/stale"] * 3),
+        (False, "later", ["/stale"] * 3),
+        (True, "later", names(3)),
+    ):
         monkeypatch.setattr(database, "boot_id", lambda boot=boot: boot)
         node.restart(had_crashed)
         assert await node.paths() == expected
@@ -309,13 +337,30 @@ async def test_searches_of_the_audit_log_skip_packs_and_find_the_same_records(no
         node.upload(name, "rare", target=f"/:box{name}")
         await node.paths()
     node.grow(40)
-    searches = [("/search", {"contains": text}) for text in (
-        "REPORT", "Über/rep", "über", "t:1.p", "/:box/", "a:5", "2.1:502", ":5031", "5031", "abab", "/", "f9", "x")]
+    searches = [
+        ("/search", {"contains": text})
+        for text in (
+            "REPORT",
+            "Über/rep",
+            "über",
+            "t:1.p",
+            "/:box/",
+            "a:5",
+            "2.1:502",
+            ":5031",
+            "5031",
+            "abab",
+            "/",
+            "f9",
+            "x",
+        )
+    ]
     searches += [(route, {"user": user}) for route in ("", "/search") for user in ("rare", "rar", "ann")]
     searches += [("", {"path": path}) for path in ("/in/a:5", "/:box/Über/Report:1.pdf", "/f3", "/")]
     for route, query in searches:
         assert await node.api.get(f"/api/v1/audit{route}", **query) == await node.without_index.get(
-            f"/api/v1/audit{route}", **query), query
+            f"/api/v1/audit{route}", **query
+        ), query
     await node.paths()
     node.fetched = 0
     assert len((await node.api.get("/api/v1/audit/search", contains="report"))["records"]) == node.fetched == 1

@@ -37,8 +37,14 @@ async def test_a_partner_verifies_the_page_and_its_own_file_offline(w, tmp_path,
     answer, page, key = await issued(w, w.upload(w.acme, b"orders.csv"))
     assert all(text in page for text in ("orders.csv", "7 bytes", blake3(b"content").hexdigest(), "BLAKE3", "acme"))
     monkeypatch.chdir(tmp_path)
-    for name, text in {"r.html": page, "r.json": json.dumps(answer["receipt"]), "audit.pub": key, "same": "content",
-                       "other": "CONTENT", "longer": "contents"}.items():
+    for name, text in {
+        "r.html": page,
+        "r.json": json.dumps(answer["receipt"]),
+        "audit.pub": key,
+        "same": "content",
+        "other": "CONTENT",
+        "longer": "contents",
+    }.items():
         (tmp_path / name).write_text(text)
 
     def run(words):
@@ -66,12 +72,25 @@ async def test_a_visitors_transfer_is_not_attributed_to_the_links_owner(w, tmp_p
 async def test_a_receipt_verifies_after_reencoding_but_not_after_a_text_change(w):
     _, page, key = await issued(w, w.upload(w.acme, "ä.csv".encode()))
     windows = page.replace("\n", "\r\n")
-    for harmless in (windows.encode(), codecs.BOM_UTF8 + windows.encode(), windows.encode("utf-16"),
-                     page.replace("\n", "\r\r\n").encode(), page.strip().encode()):
+    for harmless in (
+        windows.encode(),
+        codecs.BOM_UTF8 + windows.encode(),
+        windows.encode("utf-16"),
+        page.replace("\n", "\r\r\n").encode(),
+        page.strip().encode(),
+    ):
         assert receipts.verified(harmless, key)["transfer"]["name"] == "ä.csv"
-    for old, new in (("acme", "bolt"), ("7 bytes", "7  bytes"), ("</style>", "td{display:none}</style>"),
-                     ("</html>", "</html>Paid"), (receipts.END, f"Paid{receipts.END}"), ("<h1>", "<h1>Void "),
-                     (receipts.END, f"</pre>Paid<pre>{receipts.END}"), (page, page + page), (page, "")):
+    for old, new in (
+        ("acme", "bolt"),
+        ("7 bytes", "7  bytes"),
+        ("</style>", "td{display:none}</style>"),
+        ("</html>", "</html>Paid"),
+        (receipts.END, f"Paid{receipts.END}"),
+        ("<h1>", "<h1>Void "),
+        (receipts.END, f"</pre>Paid<pre>{receipts.END}"),
+        (page, page + page),
+        (page, ""),
+    ):
         with pytest.raises(RaftmftError):
             receipts.verified(page.replace(old, new).encode(), key)
 
@@ -81,8 +100,12 @@ async def test_the_data_cannot_be_changed_to_match_a_changed_page(w):
     w.upload(w.acme, b"a.part", b"other")
     w.ok(c.Rename(w.acme, (b"a.part",), (b"contract.pdf",), False))
     other, receipt = (await issued(w, await w.newest()))[0]["receipt"], answer["receipt"]
-    for change in ({"transfer": receipt["transfer"] | {"size": 8}}, {"page_sha256": "0" * 64}, {"proofs": []},
-                   {"checkpoint": other["checkpoint"], "proofs": other["proofs"][1:]}):
+    for change in (
+        {"transfer": receipt["transfer"] | {"size": 8}},
+        {"page_sha256": "0" * 64},
+        {"proofs": []},
+        {"checkpoint": other["checkpoint"], "proofs": other["proofs"][1:]},
+    ):
         with pytest.raises(RaftmftError, match="modified"):
             receipts.verified(json.dumps(receipt | change).encode(), key)
     with pytest.raises(RaftmftError, match="names the key SHA256:"):
@@ -124,8 +147,14 @@ async def test_a_resumed_upload_gets_the_digest_of_its_stored_version_and_never_
         receipts.check_file(answer["receipt"], io.BytesIO(b"content"))
 
 
-@pytest.mark.parametrize("name", [b"<script>&'\"\xff\n$(id)", f"{receipts.BEGIN}{receipts.END}".encode(),
-                                  f"{receipts.BEGIN}{base64.b64encode(b'{}').decode()}{receipts.END}".encode()])
+@pytest.mark.parametrize(
+    "name",
+    [
+        b"<script>&'\"\xff\n$(id)",
+        f"{receipts.BEGIN}{receipts.END}".encode(),
+        f"{receipts.BEGIN}{base64.b64encode(b'{}').decode()}{receipts.END}".encode(),
+    ],
+)
 async def test_a_file_name_is_escaped_in_the_receipt(w, name):
     answer, page, key = await issued(w, w.upload(w.acme, name))
     assert page.isascii() and "<script" not in page and re.fullmatch(r"[\w.-]+\.html", answer["filename"])

@@ -38,8 +38,11 @@ def w(tmp_path):
     spec = asdict(Terms(names="daily-*.csv", user="acme"))
     w.ok(c.ExpectationSet("internal", json.dumps(spec), 0, w.now_ms, ms("2023-10-29T08:00Z"), "daily-*.csv", "09:00"))
     version = w.machine.applied
-    for time, name in (("2023-10-28T23:59:59+02:00", b"before"), ("2023-10-29T00:00:00+02:00", b"first"),
-                       ("2023-10-29T23:59:59+01:00", b"last")):
+    for time, name in (
+        ("2023-10-28T23:59:59+02:00", b"before"),
+        ("2023-10-29T00:00:00+02:00", b"first"),
+        ("2023-10-29T23:59:59+01:00", b"last"),
+    ):
         w.now_ms = ms(time)
         w.upload(w.acme, name)
     w.ok(c.ExpectationDue("internal", version, ms("2023-10-29T08:00Z"), 0, 0, "", ""))
@@ -51,13 +54,17 @@ def w(tmp_path):
     return w
 
 
-@pytest.mark.parametrize(("kind", "zone", "now", "first_day", "hours"), [
-    ("day", "Europe/Berlin", "2023-10-30T00:00+01:00", "2023-10-29", 25),
-    ("day", "Europe/Berlin", "2023-03-27T23:59+02:00", "2023-03-26", 23),
-    ("day", "America/Santiago", "2023-09-04T12:00Z", "2023-09-03", 23),  # this day has no midnight
-    ("day", "Pacific/Auckland", "2023-07-01T13:00Z", "2023-07-01", 24),
-    ("week", "Europe/Berlin", "2023-10-30T00:00+01:00", "2023-10-23", 169),
-    ("week", "Europe/Berlin", "2023-10-29T23:59+01:00", "2023-10-16", 168)])
+@pytest.mark.parametrize(
+    ("kind", "zone", "now", "first_day", "hours"),
+    [
+        ("day", "Europe/Berlin", "2023-10-30T00:00+01:00", "2023-10-29", 25),
+        ("day", "Europe/Berlin", "2023-03-27T23:59+02:00", "2023-03-26", 23),
+        ("day", "America/Santiago", "2023-09-04T12:00Z", "2023-09-03", 23),  # this day has no midnight
+        ("day", "Pacific/Auckland", "2023-07-01T13:00Z", "2023-07-01", 24),
+        ("week", "Europe/Berlin", "2023-10-30T00:00+01:00", "2023-10-23", 169),
+        ("week", "Europe/Berlin", "2023-10-29T23:59+01:00", "2023-10-16", 168),
+    ],
+)
 def test_the_default_period_is_the_last_that_has_ended_in_the_zone(kind, zone, now, first_day, hours):
     period = period_of(kind, zone, ms(now))
     assert (str(period.days[0].date), period.until_ms - period.since_ms) == (first_day, hours * 3_600_000)
@@ -91,28 +98,46 @@ async def test_the_files_of_a_report_name_no_other_partner(w):
     assert b"daily-*.csv" in page.body and b"bolt" not in page.body + table.body and b"internal" not in page.body
 
 
-@pytest.mark.parametrize(("query", "says"), [
-    ("zone=Mars", "not a time zone"), ("zone=../../etc/passwd", "not a time zone"), ("zone=Europe", "not a time zone"),
-    ("date=soon", "not a date"), ("date=9999-12-31", "no report for"), ("date=0001-01-01", "no report for"),
-    ("user=nobody", "no user"), ("group=none", "no group"), ("user=acme&group=g", "not both")])
+@pytest.mark.parametrize(
+    ("query", "says"),
+    [
+        ("zone=Mars", "not a time zone"),
+        ("zone=../../etc/passwd", "not a time zone"),
+        ("zone=Europe", "not a time zone"),
+        ("date=soon", "not a date"),
+        ("date=9999-12-31", "no report for"),
+        ("date=0001-01-01", "no report for"),
+        ("user=nobody", "no user"),
+        ("group=none", "no group"),
+        ("user=acme&group=g", "not both"),
+    ],
+)
 async def test_a_bad_request_gets_a_one_line_error(w, query, says):
     assert says in (await w.api.refused("GET", f"{REPORT}?{query}"))[1]
 
 
 async def test_a_mailed_report_waits_for_the_index_and_keeps_its_period(w, nursery, monkeypatch):
     async def deliver(options, job, subject, message):
-        sent.append((subject, [part.get_payload(decode=True).decode() for part in message.walk()
-                               if not part.is_multipart()]))
+        sent.append(
+            (subject, [part.get_payload(decode=True).decode() for part in message.walk() if not part.is_multipart()])
+        )
         return "SMTP 250 OK"
 
-    sent, api = [], Client([*RulesApi(w.state, w, w.vault, w.reader).operations(),
-                            *EventsApi(w.state, w, None, w.reader).operations()])
+    sent, api = (
+        [],
+        Client(
+            [*RulesApi(w.state, w, w.vault, w.reader).operations(), *EventsApi(w.state, w, None, w.reader).operations()]
+        ),
+    )
     monkeypatch.setattr(mail, "deliver", deliver)
     monkeypatch.setattr(delivery, "delay_ms", lambda _: 1)
     w.transfers.read_wait_s = 0
     monkeypatch.setattr(service, "MAX_QUERY_BACKLOG", 0)
-    await api.do("POST", "/api/v1/rules", {"name": "r", "schedule": "30 0 30 10 * Europe/Berlin", "actions": [MAIL],
-                                           "attempts": 10_000})
+    await api.do(
+        "POST",
+        "/api/v1/rules",
+        {"name": "r", "schedule": "30 0 30 10 * Europe/Berlin", "actions": [MAIL], "attempts": 10_000},
+    )
     w.now_ms = ms("2023-11-05T12:00Z")  # the cluster was down at the scheduled time
     w.ok(due_run(w.machine, w.machine.rules.all["r"], w.now_ms))
     owner = w.machine.events.get(1).member

@@ -53,6 +53,7 @@ def begin_checkpoint(upload: Upload) -> None:
 
 def test_a_checkpoint_during_a_truncation_is_consistent(tmp_path: Path) -> None:
     """It sees the file before or after, and never a prefix that has lost its chunks."""
+
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             handle = await w.open_file("f", PUT)
@@ -71,6 +72,7 @@ def test_a_checkpoint_during_a_truncation_is_consistent(tmp_path: Path) -> None:
                 is_loading.set()
                 await may_go_on.wait()
                 return await load(*args)
+
             w.node.reader.content = slow  # type: ignore[method-assign]
             number = w.send(p.FSETSTAT, s(handle), b"\0\0\0\1" + (100).to_bytes(8, "big"))
             await is_loading.wait()
@@ -83,11 +85,13 @@ def test_a_checkpoint_during_a_truncation_is_consistent(tmp_path: Path) -> None:
             assert (await o.stat("f")).size == 100
             await w.close_handle(handle)
             assert await o.read_all("f") == data[:100]
+
     asyncio.run(main())
 
 
 def test_a_failed_truncation_fails_later_writes_and_the_close(tmp_path: Path) -> None:
     """Half of it may be done: such a file is never published."""
+
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             await o.put("f", b"x" * (2 * C))
@@ -95,12 +99,14 @@ def test_a_failed_truncation_fails_later_writes_and_the_close(tmp_path: Path) ->
 
             async def fail(*args: Any) -> Any:
                 raise RaftmftError("no good copy came")
+
             w.node.reader.content = fail  # type: ignore[method-assign]
             await fails(FAILURE, w.fsetstat(handle, FileAttrs(size=100)))
             w.node.reader.content = load  # type: ignore[method-assign]
             await fails(FAILURE, w.write(handle, 0, b"y"))
             await fails(FAILURE, w.close_handle(handle))
             assert (await o.stat("f")).size == 2 * C
+
     asyncio.run(main())
 
 
@@ -119,6 +125,7 @@ def test_a_write_into_the_next_chunk_during_a_checkpoint_is_kept(tmp_path: Path)
             assert (await o.stat("f")).size == C + 100
             await w.close_handle(handle)
             assert await o.read_all("f") == b"a" * (C - 10) + b"b" * 110
+
     asyncio.run(main())
 
 
@@ -134,6 +141,7 @@ def test_a_checkpoint_that_is_canceled_before_it_begins_does_not_block_the_next(
                 del checkpoints._start
                 caller.cancel()
                 return start(**options)
+
             checkpoints._start = start_and_cancel_caller
             caller = asyncio.create_task(checkpoints.now())
             await asyncio.wait([caller])
@@ -142,6 +150,7 @@ def test_a_checkpoint_that_is_canceled_before_it_begins_does_not_block_the_next(
             assert (await o.stat("f")).size == 3
             await w.close_handle(handle)
             assert await o.read_all("f") == b"abc"
+
     asyncio.run(main())
 
 
@@ -153,15 +162,18 @@ def test_an_unexpected_storage_error_fails_the_upload_instead_of_leaving_a_hole(
             async def fail_once(*args: Any) -> Any:
                 w.node.writer.append = append  # type: ignore[method-assign]
                 raise MemoryError
+
             w.node.writer.append = fail_once  # type: ignore[method-assign]
             await w.write(handle, 0, b"bytes")
             await fails(FAILURE, w.close_handle(handle))
             await fails(NO_SUCH_FILE, o.stat("f"))
+
     asyncio.run(main())
 
 
 def test_a_requested_checkpoint_commits_a_prefix_that_has_not_grown(tmp_path: Path) -> None:
     """Another session's file may have come and gone at its place, and the partial with it."""
+
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             handle = await w.open_file("f", PUT)
@@ -172,6 +184,7 @@ def test_a_requested_checkpoint_commits_a_prefix_that_has_not_grown(tmp_path: Pa
             await fails(NO_SUCH_FILE, o.stat("f"))
             await w.checkpoint_of(handle)
             assert (await o.stat("f")).size == 4
+
     asyncio.run(main())
 
 
@@ -185,23 +198,33 @@ def test_fsetstat_works_on_an_open_file_that_its_session_has_removed(tmp_path: P
             assert (await w.call(p.FSTAT, s(handle))).mode == 0o100600
             assert await w.read(handle, 0, 99) == b"data"
             await w.close_handle(handle)
+
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("chunks", [INLINE_IDS - 1, INLINE_IDS, INLINE_IDS + 1])
 def test_small_edits_are_correct_around_the_size_that_needs_index_chunks(tmp_path: Path, chunks: int) -> None:
     """64 ids stand in the manifest itself; with one chunk more it holds the ids of index chunks."""
+
     async def main() -> None:
         async with two_nodes(tmp_path) as (cluster, w, o):
+
             def depth() -> int:
                 return cluster.world.machine.browser.contents.manifests_since(0, 9)[0][1].depth
+
             last = (chunks - 1) * C
             handle = await w.open_file("f", PUT)
             await w.write(handle, last, b"end")  # a hole of zeros, and a byte or two at its end
             await w.close_handle(handle)
             want = bytearray(last) + b"end"
-            for place, piece in ((5, b"five"), (last - 2, b"edge"), (C - 1, b"ab"), (last + 3, b"longer"),
-                                 (last + C - 1, b"more"), (40 * C, b"x" * 4096)):
+            for place, piece in (
+                (5, b"five"),
+                (last - 2, b"edge"),
+                (C - 1, b"ab"),
+                (last + 3, b"longer"),
+                (last + C - 1, b"more"),
+                (40 * C, b"x" * 4096),
+            ):
                 handle = await w.open_file("f", R_PLUS)
                 await w.write(handle, place, piece)
                 want.extend(bytes(max(0, place - len(want))))
@@ -226,6 +249,7 @@ def test_small_edits_are_correct_around_the_size_that_needs_index_chunks(tmp_pat
             if piece:
                 assert await o.read(handle, start, 4200) == piece
         await o.close_handle(handle)
+
     asyncio.run(main())
 
 
@@ -237,4 +261,5 @@ def test_new_entries_lose_group_and_world_write_permission_until_a_setstat(tmp_p
             assert [(await there.stat(name)).mode for name in ("dir", "file")] == [0o040755, 0o100644]
             await ann.setstat("file", FileAttrs(mode=0o666))
             assert (await there.stat("file")).mode == 0o100666
+
     asyncio.run(main())

@@ -29,6 +29,7 @@ Scenario = Callable[[TwoNodes, Client], Awaitable[None]]
 
 def inline_or_not(scenario: Scenario) -> Callable[..., None]:
     """Makes a test of a scenario with one client of the user ann."""
+
     async def run(folder: Path, is_inline: bool) -> None:
         cluster = TwoNodes(folder, ["ann"], is_inline=is_inline)
         try:
@@ -39,6 +40,7 @@ def inline_or_not(scenario: Scenario) -> Callable[..., None]:
     @pytest.mark.parametrize("is_inline", [False, True], ids=["ordinary", "inline"])
     def test(tmp_path: Path, is_inline: bool) -> None:
         asyncio.run(run(tmp_path, is_inline))
+
     return test
 
 
@@ -64,14 +66,18 @@ async def test_a_refused_upload_is_reported_once_with_the_size_that_was_sent(clu
     await fails(sftp.put("File too large", b"x"))
     big = await sftp.open_file("big.csv", PUT)
     await sftp.write(big, 0, bytes(60))
-    await fails(sftp.write(big, 60, bytes(60)), sftp.write(big, 120, bytes(60)), sftp.fsync(big),
-                sftp.close_handle(big))
+    await fails(
+        sftp.write(big, 60, bytes(60)), sftp.write(big, 120, bytes(60)), sftp.fsync(big), sftp.close_handle(big)
+    )
     await sftp.put("a.csv", bytes(80))
     await fails(sftp.put("./over.csv", bytes(80)))
     await sftp.lose()
     assert reports(sftp) == [
-        ("upload", "/a.exe", "name not allowed", 0), ("upload", "/File too large", "name not allowed", 0),
-        ("upload", "/big.csv", "too large", 180), ("upload", "/over.csv", "quota", 80)]
+        ("upload", "/a.exe", "name not allowed", 0),
+        ("upload", "/File too large", "name not allowed", 0),
+        ("upload", "/big.csv", "too large", 180),
+        ("upload", "/over.csv", "quota", 80),
+    ]
     assert sftp.node.failures[-1].detail.endswith("40 are free; remove files or ask for a larger quota")
 
 
@@ -107,8 +113,11 @@ async def test_retention_is_distinguished_from_missing_rights(cluster: TwoNodes,
     await fails(sftp.put("kept", b"new"), sftp.remove("kept"))
     cluster.apply(c.UserSet("ann", read_only=True))
     await fails(sftp.put("new", b"new"))
-    assert reports(sftp) == [("upload", "/kept", "retention", 0), ("remove", "/kept", "retention", None),
-                             ("upload", "/new", "permission", 0)]
+    assert reports(sftp) == [
+        ("upload", "/kept", "retention", 0),
+        ("remove", "/kept", "retention", None),
+        ("upload", "/new", "permission", 0),
+    ]
 
 
 @inline_or_not
@@ -119,15 +128,32 @@ async def test_other_operations_are_reported_but_probing_is_not(_: TwoNodes, sft
     assert await sftp.read_all("a") == b"data" and len(await sftp.names("/")) >= 2
     assert reports(sftp) == []
     handle = await sftp.open_file("a", p.FXF_READ)
-    await fails(sftp.read_all("no"), sftp.rename("a", "b"), sftp.remove("x/../no"), sftp.names("no"),
-                sftp.symlink("b", "b"), sftp.hardlink("a", "b"), sftp.setstat("a", FileAttrs(uid=5, gid=5)),
-                sftp.write(handle, 0, b"x"), sftp.copy(handle, handle), sftp.fsetstat(handle, FileAttrs(size=1)),
-                sftp.put("n" * 256, b""))
+    await fails(
+        sftp.read_all("no"),
+        sftp.rename("a", "b"),
+        sftp.remove("x/../no"),
+        sftp.names("no"),
+        sftp.symlink("b", "b"),
+        sftp.hardlink("a", "b"),
+        sftp.setstat("a", FileAttrs(uid=5, gid=5)),
+        sftp.write(handle, 0, b"x"),
+        sftp.copy(handle, handle),
+        sftp.fsetstat(handle, FileAttrs(size=1)),
+        sftp.put("n" * 256, b""),
+    )
     assert [report[:3] for report in reports(sftp)] == [
-        ("download", "/no", "not found"), ("rename to /b", "/a", "exists"), ("remove", "/no", "not found"),
-        ("list", "/no", "not found"), ("symlink", "/b", "exists"), ("link to /b", "/a", "exists"),
-        ("setstat", "/a", "permission"), ("write", "/a", "invalid"), ("copy", "/a", "invalid"),
-        ("setstat", "/a", "invalid"), ("upload", "/" + "n" * 256, "name not allowed")]
+        ("download", "/no", "not found"),
+        ("rename to /b", "/a", "exists"),
+        ("remove", "/no", "not found"),
+        ("list", "/no", "not found"),
+        ("symlink", "/b", "exists"),
+        ("link to /b", "/a", "exists"),
+        ("setstat", "/a", "permission"),
+        ("write", "/a", "invalid"),
+        ("copy", "/a", "invalid"),
+        ("setstat", "/a", "invalid"),
+        ("upload", "/" + "n" * 256, "name not allowed"),
+    ]
 
 
 @inline_or_not
@@ -136,12 +162,21 @@ async def test_a_flood_of_local_failures_periodically_waits_for_the_node(_: TwoN
     assert sftp.node.confirmations == 2
 
 
-@pytest.mark.parametrize(("error", "reason"), [
-    (NoQuorum("no leader"), "unavailable"), (OutcomeUnknown("no answer"), "unavailable"), (StoreFull("x"), "no space"),
-    (RaftmftError("No space left: 0 of 1 other members could store a chunk"), "no space"),
-    (Refused(Code.REFUSED, "the file is refused: a virus"), "scan result"), (ChunkCorrupt("x"), "error"),
-    (Refused(Code.LIMIT, "File too large: at most 5 bytes"), "too large"), (Refused(Code.LIMIT, "too many"), "limit"),
-    (Refused(Code.EXISTS, "File too large exists"), "exists"), (Refused("of a later version", "x"), "error")])
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (NoQuorum("no leader"), "unavailable"),
+        (OutcomeUnknown("no answer"), "unavailable"),
+        (StoreFull("x"), "no space"),
+        (RaftmftError("No space left: 0 of 1 other members could store a chunk"), "no space"),
+        (Refused(Code.REFUSED, "the file is refused: a virus"), "scan result"),
+        (ChunkCorrupt("x"), "error"),
+        (Refused(Code.LIMIT, "File too large: at most 5 bytes"), "too large"),
+        (Refused(Code.LIMIT, "too many"), "limit"),
+        (Refused(Code.EXISTS, "File too large exists"), "exists"),
+        (Refused("of a later version", "x"), "error"),
+    ],
+)
 def test_errors_are_classified(error: Exception, reason: str) -> None:
     assert failures.reason_of(error) == reason
 

@@ -46,6 +46,7 @@ def run(folder, ending, scenario):
             assert await (await cluster.login("ann", 1)).read_all("a") == b"content"
         finally:
             await cluster.close()
+
     asyncio.run(main())
 
 
@@ -59,6 +60,7 @@ def test_attributes_that_another_channel_sets_meanwhile_are_kept(tmp_path, endin
         if ending == "sync":
             await held.one.commit(held.handle)
         assert (await held.other.stat(b"a")).mtime == 5
+
     run(tmp_path, ending, scenario)
 
 
@@ -72,4 +74,5 @@ def test_reaching_the_age_limit_or_losing_the_connection_meanwhile_leaves_nothin
         await asyncio.gather(held.request, held.handle.registration)
         await held.one.close()
         assert not held.node.cluster.world.machine.uploads.count()
+
     run(tmp_path, ending, scenario)

@@ -35,6 +35,7 @@ class Watch:
         def watched_leaves(budget: Budget) -> None:
             leaves(budget)
             self._look(budget)
+
         monkeypatch.setattr(Budget, "took", watched_took)
         monkeypatch.setattr(Budget, "leaves", watched_leaves)
 
@@ -44,10 +45,12 @@ class Watch:
         self.bytes = max(self.bytes, sum(len(slot.buffer) for slot in held) + budget._leaving * CHUNK_SIZE)
 
 
-@pytest.mark.parametrize("what", [pytest.param("writes", marks=pytest.mark.soak),
-                                  pytest.param("cuts", marks=pytest.mark.soak), "both"])
+@pytest.mark.parametrize(
+    "what", [pytest.param("writes", marks=pytest.mark.soak), pytest.param("cuts", marks=pytest.mark.soak), "both"]
+)
 def test_random_writes_and_truncations_use_bounded_memory(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
+) -> None:
     watch, rng = Watch(monkeypatch), random.Random(what)
 
     async def main() -> None:
@@ -78,6 +81,7 @@ def test_random_writes_and_truncations_use_bounded_memory(
             await sftp.close_handle(handles[name])
             assert await sftp.read_all(name) == content[name]
         await cluster.close()
+
     asyncio.run(main())
     assert 4 < watch.slots <= MAX_SLOTS and watch.bytes <= MAX_SLOTS * CHUNK_SIZE
 
@@ -107,5 +111,6 @@ def test_all_sessions_of_a_worker_are_bounded_and_none_waits_for_ever(tmp_path: 
         async with asyncio.timeout(300):
             await asyncio.gather(*(upload(sftp, f"f{n}") for n, sftp in enumerate(clients)))
         await cluster.close()
+
     asyncio.run(main())
     assert most < peak <= most + sessions * LEAST_SLOTS

@@ -84,8 +84,9 @@ def test_sixteen_puts_share_their_barriers_and_commits(tmp_path, blocks, is_inli
         for most in (2, 3):  # new files, then overwrites
             rounds = Rounds(cluster, len(NAMES))
             handles = await succeed(sftp, [opening(name) for name in NAMES])
-            await succeed(sftp, [writing(handle, block * 16_000, handle * 2000)
-                                 for handle in handles for block in range(blocks)])
+            await succeed(
+                sftp, [writing(handle, block * 16_000, handle * 2000) for handle in handles for block in range(blocks)]
+            )
             await succeed(sftp, [(p.CLOSE, s(handle)) for handle in handles])
             assert rounds.count <= most
         assert changes(cluster) == 2 * [("publish", f"/{name}") for name in NAMES]
@@ -97,10 +98,14 @@ def test_sixteen_pipelined_metadata_requests_take_one_round_trip(tmp_path):
     async def test(cluster, sftp):
         for name in NAMES:
             await sftp.put(name, b"")
-        for request in (lambda name: (p.STAT, s(name)), lambda name: opening(name, p.FXF_READ),
-                        lambda name: (p.SETSTAT, s(name), encode_attrs(FileAttrs(mode=0o600))),
-                        lambda name: (p.RENAME, s(name), s(name + "x")), lambda name: (p.REMOVE, s(name + "x")),
-                        lambda name: (p.MKDIR, s(name))):
+        for request in (
+            lambda name: (p.STAT, s(name)),
+            lambda name: opening(name, p.FXF_READ),
+            lambda name: (p.SETSTAT, s(name), encode_attrs(FileAttrs(mode=0o600))),
+            lambda name: (p.RENAME, s(name), s(name + "x")),
+            lambda name: (p.REMOVE, s(name + "x")),
+            lambda name: (p.MKDIR, s(name)),
+        ):
             rounds = Rounds(cluster, len(NAMES))
             await succeed(sftp, list(map(request, NAMES)))
             assert rounds.count == 1

@@ -72,8 +72,11 @@ class Follower:
         if protocol in ("sftp", "scp"):
             await self.files.commit(await self.written(data, name, len(data) if protocol == "scp" else 0))
         else:
-            async with (StreamUpload(self.files, name) if protocol == "ftps" else WholeUpload(
-                    self.files, name, len(data), how=BY_HTTPS)) as upload:
+            async with (
+                StreamUpload(self.files, name)
+                if protocol == "ftps"
+                else WholeUpload(self.files, name, len(data), how=BY_HTTPS)
+            ) as upload:
                 for at in range(0, len(data), BLOCK_BYTES):
                     await upload.write(memoryview(data[at : at + BLOCK_BYTES]))
                 await upload.commit()
@@ -99,6 +102,7 @@ def run(tmp_path):
             assert (registry.bytes, follower.user.budget.handles, follower.machine.uploads.count()) == (0, 0, 0)
         finally:
             await cluster.close()
+
     return lambda scenario: asyncio.run(main(scenario))
 
 
@@ -114,6 +118,7 @@ def test_an_upload_through_a_follower_takes_the_expected_number_of_round_trips(r
             await follower.check_content(data)
             assert not follower.has_overwrite()
             await follower.files.remove(b"a")
+
     run(scenario)
 
 
@@ -131,6 +136,7 @@ def test_a_rule_adds_no_round_trip_and_gets_each_file_once(run, protocol):
             await follower.files.commit(handle)
         assert len(follower.node.failures) == 1
         await follower.check_content(data)
+
     run(scenario)
 
 
@@ -142,6 +148,7 @@ def test_an_overwrite_is_committed_before_its_open_returns(run, new_files):
         handle = await follower.written(b"")
         assert follower.has_overwrite()
         await follower.files.commit(handle)
+
     run(scenario)
 
 
@@ -153,6 +160,7 @@ def test_an_interrupted_put_is_recorded_as_an_unfinished_overwrite_until_the_nex
         assert follower.has_overwrite()
         await follower.put(DATA, "https")
         assert not follower.has_overwrite()
+
     run(scenario)
 
 
@@ -173,6 +181,7 @@ def test_a_slow_chunk_does_not_delay_the_record_of_the_open_and_is_sent_once(run
         await closing
         assert follower.waits.count("copy") == 1 + (meanwhile == "truncate")
         await follower.check_content(DATA[:5] if meanwhile == "truncate" else DATA)
+
     run(scenario)
 
 
@@ -187,6 +196,7 @@ def test_the_wait_for_a_slow_chunk_counts_toward_the_deadline_of_the_close(run):
         assert epoch.submit.call_args_list[0].kwargs["timeout_s"] <= OPERATION_LIMIT_S - 0.05
         gate.set()
         await closing
+
     run(scenario)
 
 
@@ -205,6 +215,7 @@ def test_a_failed_staged_upload_publishes_nothing_and_is_reported_once(run, reas
             await follower.files.commit(handle)
         assert "RegisterUpload" in follower.waits and not follower.machine.namespace.find("ann", (b"a",)).inode
         assert [(report.reason, report.size) for report in follower.node.failures] == [(reason, len(DATA))]
+
     run(scenario)
 
 
@@ -215,6 +226,7 @@ def test_a_nearly_full_quota_refuses_the_write_before_anything_is_stored(run):
             await follower.written(DATA)
         await follower.files.close()
         assert "copy" not in follower.waits
+
     run(scenario)
 
 
@@ -222,11 +234,18 @@ def test_an_interrupted_staged_upload_leaves_a_partial_upload(run):
     async def scenario(follower):
         await follower.files.suspend(await follower.written(DATA))
         assert (await follower.files.stat(b"a")).size == len(DATA)
+
     run(scenario)
 
 
-@pytest.mark.parametrize(("step", "error"), [(Publish, NoQuorum("no quorum")), (Publish, OutcomeUnknown("unknown")),
-                                             (PutChunk, RaftmftError("no quorum: 0 of 1 other members"))])
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        (Publish, NoQuorum("no quorum")),
+        (Publish, OutcomeUnknown("unknown")),
+        (PutChunk, RaftmftError("no quorum: 0 of 1 other members")),
+    ],
+)
 def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):
     async def scenario(follower):
         async def without_quorum(request):
@@ -245,4 +264,5 @@ def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):
         has_quorum.set()
         assert has_replied and isinstance(closing.exception(), RaftmftError)
         await until(lambda: not follower.machine.uploads.count())
+
     run(scenario)

@@ -102,11 +102,20 @@ async def the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite(client: 
     return OLD + b"line"
 
 
-@pytest.mark.parametrize("case", [
-    close_fails_after_a_refused_append, fsync_does_not_publish_a_resume_that_only_truncates,
-    no_size_is_invented_that_a_client_could_send_back, a_copy_counts_as_a_write, an_emptied_handle_writes_anywhere,
-    emptying_the_file_ends_the_overwrite, a_partial_upload_continues_after_fsync,
-    a_file_that_takes_the_name_keeps_its_size, the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite])
+@pytest.mark.parametrize(
+    "case",
+    [
+        close_fails_after_a_refused_append,
+        fsync_does_not_publish_a_resume_that_only_truncates,
+        no_size_is_invented_that_a_client_could_send_back,
+        a_copy_counts_as_a_write,
+        an_emptied_handle_writes_anywhere,
+        emptying_the_file_ends_the_overwrite,
+        a_partial_upload_continues_after_fsync,
+        a_file_that_takes_the_name_keeps_its_size,
+        the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite,
+    ],
+)
 def test_requests_after_an_interrupted_overwrite_leave_the_expected_content(tmp_path: Path, case) -> None:
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["ann"], is_inline=True)
@@ -120,4 +129,5 @@ def test_requests_after_an_interrupted_overwrite_leave_the_expected_content(tmp_
             assert await look(await cluster.login("ann", 0), "a") == expected
         finally:
             await cluster.close()
+
     asyncio.run(main())

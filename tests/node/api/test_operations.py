@@ -26,38 +26,78 @@ async def echo(call: Call) -> Any:
     return {"path": call.path, "query": call.query, "body": call.body, "actor": call.actor}
 
 
-ECHO = Operation("POST", "/api/v1/echo/{id}", "Echo", echo, where=(Field("id", "whole", "", high=99),), query=(
-    Field("at", "time", ""), Field("loud", "flag", ""), Field("many", "whole", "", low=1, high=5)), body=(
-    Field("name", "text", "", required=True, most=8), Field("count", "whole", ""), Field("on", "flag", ""),
-    Field("lines", "texts", ""), Field("kind", "text", "", choices=("a", "b"))))
+ECHO = Operation(
+    "POST",
+    "/api/v1/echo/{id}",
+    "Echo",
+    echo,
+    where=(Field("id", "whole", "", high=99),),
+    query=(Field("at", "time", ""), Field("loud", "flag", ""), Field("many", "whole", "", low=1, high=5)),
+    body=(
+        Field("name", "text", "", required=True, most=8),
+        Field("count", "whole", ""),
+        Field("on", "flag", ""),
+        Field("lines", "texts", ""),
+        Field("kind", "text", "", choices=("a", "b")),
+    ),
+)
 
 
 async def test_a_valid_request_reaches_its_handler_with_typed_values() -> None:
-    answer = await Client([ECHO]).do("POST", "/api/v1/echo/7?at=2026-01-31T08:00:00Z&loud=true&many=5",
-                                     {"name": "x", "count": 4, "on": False, "lines": ["a"], "kind": "b"})
-    assert answer == {"path": {"id": 7}, "query": {"at": 1769846400000, "loud": True, "many": 5}, "actor": LOCAL.actor,
-                      "body": {"name": "x", "count": 4, "on": False, "lines": ["a"], "kind": "b"}}
+    answer = await Client([ECHO]).do(
+        "POST",
+        "/api/v1/echo/7?at=2026-01-31T08:00:00Z&loud=true&many=5",
+        {"name": "x", "count": 4, "on": False, "lines": ["a"], "kind": "b"},
+    )
+    assert answer == {
+        "path": {"id": 7},
+        "query": {"at": 1769846400000, "loud": True, "many": 5},
+        "actor": LOCAL.actor,
+        "body": {"name": "x", "count": 4, "on": False, "lines": ["a"], "kind": "b"},
+    }
 
 
-@pytest.mark.parametrize(("target", "body", "says"), [
-    ("/x", {"name": "x"}, "id must be a whole number"), ("/100", {"name": "x"}, "0 to 99"),
-    ("/-1", {"name": "x"}, "id must be"), ("/\u0663", {"name": "x"}, "id must be"), ("/9" + "9" * 5000, {}, "id must"),
-    ("/7?at=soon", {"name": "x"}, "a time like 2026"),
-    ("/7?loud=yes", {"name": "x"}, "true or false"), ("/7?many=0", {"name": "x"}, "1 to 5"),
-    ("/7?many=1e3", {"name": "x"}, "whole"), ("/7?other=1", {"name": "x"}, "known are at, loud, many"),
-    ("/7?many=1&many=2", {"name": "x"}, "twice"), ("/7", {}, "name is missing"), ("/7", b"", "name is missing"),
-    ("/7", [], "JSON object"), ("/7", b"{", "not valid JSON"), ("/7", b"\xff", "not valid JSON"),
-    ("/7", b"[" * 100_000, "not valid JSON"),
-    ("/7", b'{"name": 1' + b"0" * 5000 + b"}", "not valid JSON"), ("/7", b" " * 300_000, "262144 bytes"),
-    ("/7", {"name": 5}, "text, not '5'"), ("/7", {"name": None}, "name must be text"), ("/7", {"name": ["x"]}, "text"),
-    ("/7", {"name": "x" * 9}, "8 characters"), ("/7", b'{"name": "\\ud800"}', "Unicode"),
-    ("/7", {"name": "x", "count": True}, "whole"), ("/7", {"name": "x", "count": 1.0}, "whole"),
-    ("/7", {"name": "x", "count": 1 << 80}, "whole"), ("/7", b'{"name": "x", "count": 1e999}', "whole"),
-    ("/7", {"name": "x", "count": -1}, "0 or more"), ("/7", {"name": "x", "on": 1}, "true or false"),
-    ("/7", {"name": "x", "lines": "a"}, "a list"), ("/7", {"name": "x", "lines": [1]}, "a list"),
-    ("/7", {"name": "x", "lines": ["a"] * 1025}, "1024"), ("/7", {"name": "x", "kind": "c"}, "one of a, b"),
-    ("/7", {"name": "x", "\x1b[31m": 1}, "unknown field"), ("/7", b'{"\\ud800": 1}', "unknown field"),
-])
+@pytest.mark.parametrize(
+    ("target", "body", "says"),
+    [
+        ("/x", {"name": "x"}, "id must be a whole number"),
+        ("/100", {"name": "x"}, "0 to 99"),
+        ("/-1", {"name": "x"}, "id must be"),
+        ("/\u0663", {"name": "x"}, "id must be"),
+        ("/9" + "9" * 5000, {}, "id must"),
+        ("/7?at=soon", {"name": "x"}, "a time like 2026"),
+        ("/7?loud=yes", {"name": "x"}, "true or false"),
+        ("/7?many=0", {"name": "x"}, "1 to 5"),
+        ("/7?many=1e3", {"name": "x"}, "whole"),
+        ("/7?other=1", {"name": "x"}, "known are at, loud, many"),
+        ("/7?many=1&many=2", {"name": "x"}, "twice"),
+        ("/7", {}, "name is missing"),
+        ("/7", b"", "name is missing"),
+        ("/7", [], "JSON object"),
+        ("/7", b"{", "not valid JSON"),
+        ("/7", b"\xff", "not valid JSON"),
+        ("/7", b"[" * 100_000, "not valid JSON"),
+        ("/7", b'{"name": 1' + b"0" * 5000 + b"}", "not valid JSON"),
+        ("/7", b" " * 300_000, "262144 bytes"),
+        ("/7", {"name": 5}, "text, not '5'"),
+        ("/7", {"name": None}, "name must be text"),
+        ("/7", {"name": ["x"]}, "text"),
+        ("/7", {"name": "x" * 9}, "8 characters"),
+        ("/7", b'{"name": "\\ud800"}', "Unicode"),
+        ("/7", {"name": "x", "count": True}, "whole"),
+        ("/7", {"name": "x", "count": 1.0}, "whole"),
+        ("/7", {"name": "x", "count": 1 << 80}, "whole"),
+        ("/7", b'{"name": "x", "count": 1e999}', "whole"),
+        ("/7", {"name": "x", "count": -1}, "0 or more"),
+        ("/7", {"name": "x", "on": 1}, "true or false"),
+        ("/7", {"name": "x", "lines": "a"}, "a list"),
+        ("/7", {"name": "x", "lines": [1]}, "a list"),
+        ("/7", {"name": "x", "lines": ["a"] * 1025}, "1024"),
+        ("/7", {"name": "x", "kind": "c"}, "one of a, b"),
+        ("/7", {"name": "x", "\x1b[31m": 1}, "unknown field"),
+        ("/7", b'{"\\ud800": 1}', "unknown field"),
+    ],
+)
 async def test_a_bad_request_gets_a_one_line_error(target: str, body: Any, says: str) -> None:
     status, line = await Client([ECHO]).refused("POST", f"/api/v1/echo{target}", body)
     assert status == 400 and says in line and "\x1b" not in line
@@ -74,13 +114,22 @@ async def test_wrong_methods_and_paths_get_the_standard_error_format() -> None:
     assert (await client.ask("HEAD", "/api/v1/echo/7")).status == 200
 
 
-@pytest.mark.parametrize(("trouble", "status", "code"), [
-    (Rejected("not_found", "x"), 404, "not_found"), (Rejected("no_user", "x"), 404, "no_user"),
-    (Rejected("exists", "x"), 409, "exists"), (Rejected("limit", "x"), 400, "limit"),
-    (Rejected("no_session", "x"), 404, "no_session"), (Rejected("internal", "x"), 500, "internal"),
-    (BadRequest("x"), 400, "invalid"), (NoQuorum("no quorum"), 503, "no_quorum"),
-    (OutcomeUnknown("x"), 504, "unknown"), (NotApplied("x"), 503, "unavailable"),
-    (RaftmftError("x\ny"), 503, "failed")])
+@pytest.mark.parametrize(
+    ("trouble", "status", "code"),
+    [
+        (Rejected("not_found", "x"), 404, "not_found"),
+        (Rejected("no_user", "x"), 404, "no_user"),
+        (Rejected("exists", "x"), 409, "exists"),
+        (Rejected("limit", "x"), 400, "limit"),
+        (Rejected("no_session", "x"), 404, "no_session"),
+        (Rejected("internal", "x"), 500, "internal"),
+        (BadRequest("x"), 400, "invalid"),
+        (NoQuorum("no quorum"), 503, "no_quorum"),
+        (OutcomeUnknown("x"), 504, "unknown"),
+        (NotApplied("x"), 503, "unavailable"),
+        (RaftmftError("x\ny"), 503, "failed"),
+    ],
+)
 async def test_every_error_has_its_status(trouble: Exception, status: int, code: str) -> None:
     async def fail(_: Call) -> Any:
         raise trouble
@@ -157,9 +206,14 @@ async def test_users_and_their_keys_are_added_changed_and_removed(tmp_path: Path
     assert (await client.refused("POST", "/api/v1/users", {"name": "ann"}))[0] == 409
     assert (await client.refused("POST", "/api/v1/users", {"name": "a", "password": "\u00e9" * 600}))[0] == 400
     await client.do("DELETE", "/api/v1/users/ann")
-    for method, path, body in (("GET", "", None), ("PATCH", "", {"enabled": True}), ("DELETE", "", None),
-                               ("GET", "/keys", None), ("POST", "/keys", {"key": KEY}),
-                               ("DELETE", "/keys?fingerprint=x", None)):
+    for method, path, body in (
+        ("GET", "", None),
+        ("PATCH", "", {"enabled": True}),
+        ("DELETE", "", None),
+        ("GET", "/keys", None),
+        ("POST", "/keys", {"key": KEY}),
+        ("DELETE", "/keys?fingerprint=x", None),
+    ):
         assert (await client.refused(method, f"/api/v1/users/ann{path}", body))[0] == 404
     assert {record["user"] for record in world.machine.audit.query(kind="admin")} == {None, LOCAL.actor}
 

@@ -74,8 +74,9 @@ class Host:
         write_member_files(self.data_dir.certificates, self.signer.certificate, issue_member(self.signer, "m"))
 
     def tls(self, **settings: Any) -> tls.AdminTls:
-        return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer,
-                            look_every_s=0.02)
+        return tls.AdminTls(
+            Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer, look_every_s=0.02
+        )
 
 
 @pytest.fixture
@@ -155,7 +156,8 @@ async def test_a_bundle_verifies_the_port_before_and_after_a_rotation_of_the_ca(
 
 
 async def test_custom_certificate_files_are_reloaded_only_when_key_and_certificate_match(
-        host: Host, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    host: Host, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with serving(host.tls(admin_certificate="site.crt", admin_key="site.key")) as port:
         assert "site.crt cannot be read" in caplog.text and await is_believed(port, host.signer.certificate)
         first, second = trustme.CA(), trustme.CA()
@@ -174,7 +176,8 @@ async def test_custom_certificate_files_are_reloaded_only_when_key_and_certifica
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 async def test_one_pem_file_may_contain_the_key_and_the_chain_in_any_order(
-        host: Host, tmp_path: Path, token: str, encoding: str) -> None:
+    host: Host, tmp_path: Path, token: str, encoding: str
+) -> None:
     site = trustme.CA()
     made = site.create_child_ca().issue_cert("localhost")
     text = b"Bag Attributes\n".join(part.bytes() for part in [*made.cert_chain_pems[::-1], made.private_key_pem])
@@ -219,17 +222,37 @@ async def test_loopback_speaks_plain_http(token: str) -> None:
         assert await ask(lambda: Client(None, f"http://localhost:{port}", token)) == {"actor": "someone"}
 
 
-@pytest.mark.parametrize(("bound", "wanted"), [("127.0.0.1", False), ("127.0.0.9", False), ("::1", False),
-                                           ("0.0.0.0", True), ("::", True), ("10.0.0.1", True), ("fe80::1%eth0", True)])
+@pytest.mark.parametrize(
+    ("bound", "wanted"),
+    [
+        ("127.0.0.1", False),
+        ("127.0.0.9", False),
+        ("::1", False),
+        ("0.0.0.0", True),
+        ("::", True),
+        ("10.0.0.1", True),
+        ("fe80::1%eth0", True),
+    ],
+)
 def test_only_local_addresses_are_served_without_tls(bound: str, wanted: bool) -> None:
     assert tls.needs_tls(bound) is wanted
 
 
-@pytest.mark.parametrize(("url", "says"), [
-    ("http://10.0.0.1:7480", "unencrypted"), ("http://example.org", "unencrypted"),
-    ("ftp://127.0.0.1", "must be a URL"), ("127.0.0.1:7480", "must be a URL"), ("http://", "must be a URL"),
-    ("http://127.0.0.1:x", "must be a URL"), ("http://127.0.0.1:99999", "must be a URL"), ("", "must be a URL"),
-    ("http://[::1", "must be a URL"), ("http://127.0.0.1:0", "must be a URL")])
+@pytest.mark.parametrize(
+    ("url", "says"),
+    [
+        ("http://10.0.0.1:7480", "unencrypted"),
+        ("http://example.org", "unencrypted"),
+        ("ftp://127.0.0.1", "must be a URL"),
+        ("127.0.0.1:7480", "must be a URL"),
+        ("http://", "must be a URL"),
+        ("http://127.0.0.1:x", "must be a URL"),
+        ("http://127.0.0.1:99999", "must be a URL"),
+        ("", "must be a URL"),
+        ("http://[::1", "must be a URL"),
+        ("http://127.0.0.1:0", "must be a URL"),
+    ],
+)
 def test_insecure_and_malformed_admin_urls_are_refused(url: str, says: str) -> None:
     with pytest.raises(click.UsageError, match=says):
         Client(None, url)
@@ -237,8 +260,11 @@ def test_insecure_and_malformed_admin_urls_are_refused(url: str, says: str) -> N
 
 def test_a_wrong_authority_file_gets_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "no.crt").write_text("nonsense")
-    for file, says in ((tmp_path / "no.crt", "not a PEM certificate"), (tmp_path / "missing", "cannot be read"),
-                       (tmp_path, "cannot be read")):
+    for file, says in (
+        (tmp_path / "no.crt", "not a PEM certificate"),
+        (tmp_path / "missing", "cannot be read"),
+        (tmp_path, "cannot be read"),
+    ):
         with pytest.raises(ConfigError, match=says):
             Client(None, "https://127.0.0.1:1", None, str(file)).get("/api/x")
 
@@ -253,24 +279,40 @@ def test_a_wrong_token_file_gets_a_one_line_error(tmp_path: Path) -> None:
             Client(None, "http://127.0.0.1:1", str(path))
 
 
-@pytest.mark.parametrize("form", [
-    str.encode, "{}\r\n\r\n".format, "'{}'".format, "Bearer {}".format, lambda token: token.encode("utf-16"),
-    lambda token: f"> {token[:40]}\n> {token[40:]}\n", "Hi,\nyour token is {}\nRegards".format])
+@pytest.mark.parametrize(
+    "form",
+    [
+        str.encode,
+        "{}\r\n\r\n".format,
+        "'{}'".format,
+        "Bearer {}".format,
+        lambda token: token.encode("utf-16"),
+        lambda token: f"> {token[:40]}\n> {token[40:]}\n",
+        "Hi,\nyour token is {}\nRegards".format,
+    ],
+)
 def test_a_token_file_is_accepted_after_reformatting_by_mail_programs(
-        tmp_path: Path, form: Callable[[str], str | bytes]) -> None:
+    tmp_path: Path, form: Callable[[str], str | bytes]
+) -> None:
     token = render(4711, make_secret()[0])
     data = form(token)
     (tmp_path / "token").write_bytes(data if isinstance(data, bytes) else data.encode("utf-8-sig"))
     assert Client(None, "http://127.0.0.1:1", str(tmp_path / "token"))._headers["authorization"] == f"Bearer {token}"
 
 
-@pytest.mark.parametrize(("answer", "get", "post"), [
-    (b"", NodeUnreachable, OutcomeUnknown), (b"nonsense\r\n\r\n", NodeUnreachable, OutcomeUnknown),
-    (b"HTTP/1.1 200 OK\r\ncontent-length: 50\r\n\r\n{}", NodeUnreachable, OutcomeUnknown),
-    (b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>", RaftmftError, RaftmftError),
-    (b"HTTP/1.1 500 X\r\ncontent-length: 4\r\n\r\na\n\nb", RaftmftError, RaftmftError)])
+@pytest.mark.parametrize(
+    ("answer", "get", "post"),
+    [
+        (b"", NodeUnreachable, OutcomeUnknown),
+        (b"nonsense\r\n\r\n", NodeUnreachable, OutcomeUnknown),
+        (b"HTTP/1.1 200 OK\r\ncontent-length: 50\r\n\r\n{}", NodeUnreachable, OutcomeUnknown),
+        (b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>", RaftmftError, RaftmftError),
+        (b"HTTP/1.1 500 X\r\ncontent-length: 4\r\n\r\na\n\nb", RaftmftError, RaftmftError),
+    ],
+)
 async def test_the_client_reports_an_invalid_response_in_one_line(
-        answer: bytes, get: type[Exception], post: type[Exception]) -> None:
+    answer: bytes, get: type[Exception], post: type[Exception]
+) -> None:
     sock, port = listen()
     sock.settimeout(60)
     client = Client(None, f"http://127.0.0.1:{port}")
@@ -300,11 +342,18 @@ async def test_the_client_reports_an_invalid_response_in_one_line(
 async def test_websocket_and_http2_are_not_served(token: str) -> None:
     async with serving() as port:
         for request, status in (
-                (b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
-                 b"sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\nsec-websocket-version: 13\r\n\r\n", b"400"),
-                (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"400"),
-                (b"GET /api/x HTTP/1.1\r\nhost: x\r\nauthorization: Bearer secret\r\nconnection: upgrade, "
-                 b"http2-settings, close\r\nupgrade: h2c\r\nhttp2-settings: AAMAAABkAAQAoAAA\r\n\r\n", b"200")):
+            (
+                b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
+                b"sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\nsec-websocket-version: 13\r\n\r\n",
+                b"400",
+            ),
+            (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"400"),
+            (
+                b"GET /api/x HTTP/1.1\r\nhost: x\r\nauthorization: Bearer secret\r\nconnection: upgrade, "
+                b"http2-settings, close\r\nupgrade: h2c\r\nhttp2-settings: AAMAAABkAAQAoAAA\r\n\r\n",
+                b"200",
+            ),
+        ):
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             await stream.send_all(request)
             answer = b""
@@ -317,12 +366,20 @@ async def test_websocket_and_http2_are_not_served(token: str) -> None:
 
 async def test_the_scheme_of_the_token_may_have_any_letter_case(token: str) -> None:
     async with serving() as port:
-        for given, status in ((b"bearer secret", b"200"), (b"BEARER secret", b"200"), (b"Bearer  secret ", b"200"),
-                              (b"bearer SECRET", b"401"), (b"bearersecret", b"401"), (b"Basic secret", b"401"),
-                              (b"bearer", b"401"), (b"secret", b"401")):
+        for given, status in (
+            (b"bearer secret", b"200"),
+            (b"BEARER secret", b"200"),
+            (b"Bearer  secret ", b"200"),
+            (b"bearer SECRET", b"401"),
+            (b"bearersecret", b"401"),
+            (b"Basic secret", b"401"),
+            (b"bearer", b"401"),
+            (b"secret", b"401"),
+        ):
             async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-                await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: " + given
-                                      + b"\r\n\r\n")
+                await stream.send_all(
+                    b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: " + given + b"\r\n\r\n"
+                )
                 answer = b""
                 with trio.fail_after(GUARD_S):
                     while got := await stream.receive_some(65536):
@@ -332,8 +389,10 @@ async def test_the_scheme_of_the_token_may_have_any_letter_case(token: str) -> N
 
 async def test_a_wrong_token_is_distinguished_from_a_missing_one(token: str) -> None:
     async with serving() as port:
-        for header, text in ((b"", b"token is required"),
-                             (b"authorization: Bearer old\r\n", b"invalid or was revoked")):
+        for header, text in (
+            (b"", b"token is required"),
+            (b"authorization: Bearer old\r\n", b"invalid or was revoked"),
+        ):
             async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
                 await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\n" + header + b"\r\n")
                 answer = b""
@@ -345,16 +404,26 @@ async def test_a_wrong_token_is_distinguished_from_a_missing_one(token: str) -> 
 
 UPGRADE = b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: upgrade, http2-settings\r\nupgrade: h2c\r\nhttp2-settings: "
 GARBAGE = (
-    b"", b"\0" * 5000, b"\xff" * 70_000, b"GET", b"GET /api/x HTTP/9.9\r\n\r\n", b"GET  /hello\r\n\r\n",
-    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0" * 100, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\x01\x02\x03" * 9,
-    UPGRADE + b"!!\r\n\r\n", UPGRADE + b"AAAA\r\n\r\n",
+    b"",
+    b"\0" * 5000,
+    b"\xff" * 70_000,
+    b"GET",
+    b"GET /api/x HTTP/9.9\r\n\r\n",
+    b"GET  /hello\r\n\r\n",
+    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0" * 100,
+    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\x01\x02\x03" * 9,
+    UPGRADE + b"!!\r\n\r\n",
+    UPGRADE + b"AAAA\r\n\r\n",
     b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-key: x\r\n"
     b"sec-websocket-version: 13\r\n\r\n\x81\xff\xff\xff\xff\xff\xff\xff",
     b"POST /api/x HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\nffffffffffffffffffff\r\nx",
-    b"POST /api/x HTTP/1.1\r\nhost: x\r\ncontent-length: -1\r\n\r\n", b"GET /api/x HTTP/1.1\r\n" + b"a: b\r\n" * 20_000,
+    b"POST /api/x HTTP/1.1\r\nhost: x\r\ncontent-length: -1\r\n\r\n",
+    b"GET /api/x HTTP/1.1\r\n" + b"a: b\r\n" * 20_000,
     b"POST /api/x HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\ncontent-length: 6\r\n\r\nabcde",
-    b"GET http://[::1 HTTP/1.1\r\nhost: x\r\n\r\n", b"GET //\\\xfe%zz%00 HTTP/1.1\r\nhost: \xfe\r\n\r\n",
-    b"OPTIONS * HTTP/1.1\r\nhost: x\r\n\r\n", b"CONNECT x:1 HTTP/1.1\r\nhost: x\r\n\r\n",
+    b"GET http://[::1 HTTP/1.1\r\nhost: x\r\n\r\n",
+    b"GET //\\\xfe%zz%00 HTTP/1.1\r\nhost: \xfe\r\n\r\n",
+    b"OPTIONS * HTTP/1.1\r\nhost: x\r\n\r\n",
+    b"CONNECT x:1 HTTP/1.1\r\nhost: x\r\n\r\n",
     b"GET /api/x HTTP/1.1\r\nhost: x\r\nauthorization: Bearer \xff\xfe\r\nauthorization: Bearer x\r\n\r\n",
 )
 
@@ -381,7 +450,8 @@ async def test_the_server_survives_malformed_input(token: str, end: str) -> None
 
 @pytest.mark.parametrize("rest", [b"content-length: 50\r\n\r\nabc", b"connection: close\r\n\r\nGET / HTTP"])
 async def test_a_connection_that_closes_during_the_response_logs_no_error(
-        token: str, rest: bytes, caplog: pytest.LogCaptureFixture) -> None:
+    token: str, rest: bytes, caplog: pytest.LogCaptureFixture
+) -> None:
     async with serving() as port:
         for _ in range(60):
             stream = await trio.open_tcp_stream("127.0.0.1", port)

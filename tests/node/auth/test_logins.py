@@ -78,7 +78,8 @@ async def test_the_right_password_commits_a_login_against_its_credential() -> No
     "row", [None, user(), user(enabled=False), user(password_hash=None), user(password_hash="junk")]
 )
 async def test_all_failed_password_logins_get_the_same_refusal_and_cost_one_hash(
-        row: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    row: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     verified: list[str] = []
 
     def counting(stored: str, password: str) -> bool:
@@ -181,15 +182,19 @@ def test_long_and_unusual_wrong_passwords_are_refused_without_an_exception() -> 
     assert HASH.startswith("$argon2id$v=19$m=19456,t=2,p=1$")
 
 
-@pytest.mark.parametrize(("stored", "typed"), [
-    ("Ju\u0308rgen", "Jürgen"), ("Jürgen", "Ju\u0308rgen"), ("a b", "a\u00a0b"), ("gehµeim", "gehµeim"), ("😀", "😀")])
+@pytest.mark.parametrize(
+    ("stored", "typed"),
+    [("Ju\u0308rgen", "Jürgen"), ("Jürgen", "Ju\u0308rgen"), ("a b", "a\u00a0b"), ("gehµeim", "gehµeim"), ("😀", "😀")],
+)
 def test_a_password_is_right_however_it_is_typed(stored: str, typed: str) -> None:
     assert verify(hash_password(stored), typed)
     assert not verify(hash_password(stored), typed + "x")
 
 
-@pytest.mark.parametrize(("stored", "typed"), [
-    ("gehµeim", "gehµeim"), ("geh\u03bceim", "gehµeim"), ("Ju\u0308rgen", "Ju\u0308rgen"), ("qm2x", "qm²x")])
+@pytest.mark.parametrize(
+    ("stored", "typed"),
+    [("gehµeim", "gehµeim"), ("geh\u03bceim", "gehµeim"), ("Ju\u0308rgen", "Ju\u0308rgen"), ("qm2x", "qm²x")],
+)
 def test_hashes_from_before_password_normalization_still_verify(stored: str, typed: str) -> None:
     """They are of what was given; of what was typed to log in, one method of two had made something else."""
     assert verify(HASHER.hash(stored), typed)
@@ -237,12 +242,18 @@ class Judge:
         return self.verdicts[self.epoch.timed_barriers]
 
 
-@pytest.mark.parametrize(("verdicts", "problem", "timed"), [
-    ([KeyDecision("")], "", 0), ([KeyDecision("no key of this user")], "no key of this user", 0),
-    ([KeyDecision("not valid yet", is_timed=True), KeyDecision("", is_timed=True)], "", 1),
-    ([KeyDecision("", is_timed=True), KeyDecision("an expired key", is_timed=True)], "an expired key", 1)])
+@pytest.mark.parametrize(
+    ("verdicts", "problem", "timed"),
+    [
+        ([KeyDecision("")], "", 0),
+        ([KeyDecision("no key of this user")], "no key of this user", 0),
+        ([KeyDecision("not valid yet", is_timed=True), KeyDecision("", is_timed=True)], "", 1),
+        ([KeyDecision("", is_timed=True), KeyDecision("an expired key", is_timed=True)], "an expired key", 1),
+    ],
+)
 async def test_a_time_limited_key_is_checked_against_the_current_time(
-        verdicts: list[KeyDecision], problem: str, timed: int) -> None:
+    verdicts: list[KeyDecision], problem: str, timed: int
+) -> None:
     service, epoch = make({"anna": user(uid=1000)})
     service._state.machine.sessions = SimpleNamespace(proofs=Judge(epoch, *verdicts))  # type: ignore[assignment]
     assert await service.offered("anna", b"key", "1.2.3.4:5") == Verdict(4, False, problem)
@@ -258,5 +269,7 @@ async def test_keys_of_unknown_or_disabled_users_and_rejected_commits_give_their
     with pytest.raises(Rejected):
         await service.login("anna", "1.2.3.4:5", "publickey", 4, b"key")
     await service.finish()
-    assert epoch.commands == [Login("m1", 1, "anna", "1.2.3.4:5", "publickey", 4, b"key"),
-                              LoginRefused("m1", (("1.2.3.4", "anna", "an expired key", 1),))]
+    assert epoch.commands == [
+        Login("m1", 1, "anna", "1.2.3.4:5", "publickey", 4, b"key"),
+        LoginRefused("m1", (("1.2.3.4", "anna", "an expired key", 1),)),
+    ]

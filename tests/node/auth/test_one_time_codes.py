@@ -26,8 +26,14 @@ from tests.support.node.api_world import NOW_MS, Client, World, bearer
 OLD, NEW = bytes(32), b"n" * 32
 RFC_SEED = b"12345678901234567890"
 RFC_SECRET = "gezd gnbv gy3t qojq GEZD GNBV GY3T QOJQ\n"
-RFC_CODES = ((59, "287082"), (1111111109, "081804"), (1111111111, "050471"), (1234567890, "005924"),
-             (2000000000, "279037"), (20000000000, "353130"))
+RFC_CODES = (
+    (59, "287082"),
+    (1111111109, "081804"),
+    (1111111111, "050471"),
+    (1234567890, "005924"),
+    (2000000000, "279037"),
+    (20000000000, "353130"),
+)
 """RFC 6238, appendix B, SHA-1: the last six of its eight digits."""
 NOW = NOW_MS // STEP_MS
 ADDRESS = "192.0.2.7:1"
@@ -96,8 +102,12 @@ def test_seeds_are_accepted_in_common_notations() -> None:
 def test_seeds_are_read_from_otpauth_uris_with_supported_parameters() -> None:
     secret = "".join(RFC_SECRET.split())
     plain = f"otpauth://totp/files:ann?secret={secret}&issuer=files"
-    for text in (plain, f"{plain}&algorithm=sha1&digits=6&period=30\n", f"'{plain}'\n{secret}\n",
-                 totp.uri("my files", "ann", secret)):
+    for text in (
+        plain,
+        f"{plain}&algorithm=sha1&digits=6&period=30\n",
+        f"'{plain}'\n{secret}\n",
+        totp.uri("my files", "ann", secret),
+    ):
         assert seed_of(text) == RFC_SEED
     for other in ("algorithm=SHA256", "digits=8", "period=60"):
         with pytest.raises(BadRequest, match="unsupported parameters"):
@@ -107,14 +117,16 @@ def test_seeds_are_read_from_otpauth_uris_with_supported_parameters() -> None:
 
 
 async def test_a_code_is_required_after_the_first_factor_and_works_only_once(
-        member: Member, codes: dict[int, str]) -> None:
+    member: Member, codes: dict[int, str]
+) -> None:
     await member.codes_on()
     row = member.world.machine.users.get("ann")
     assert row is not None
     assert "wrong" in await member.refused("ann", row.credential, codes[-2])
     assert "wrong" in await member.refused("ann", row.credential, codes[2])
-    value = await member.logins.login("ann", ADDRESS, "publickey", row.credential,
-                                      code=f"{codes[0][:3]} {codes[0][3:]}")
+    value = await member.logins.login(
+        "ann", ADDRESS, "publickey", row.credential, code=f"{codes[0][:3]} {codes[0][3:]}"
+    )
     assert member.world.machine.sessions.get(value["session"])
     assert member.world.machine.audit.query(kind="login")[-1]["target"] == "publickey+totp"
     assert "used before" in await member.refused("ann", row.credential, codes[0])
@@ -134,7 +146,8 @@ async def test_clients_that_know_only_passwords_append_the_code(member: Member, 
 
 
 async def test_the_code_prompt_does_not_reveal_whether_the_password_was_correct(
-        member: Member, codes: dict[int, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    member: Member, codes: dict[int, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     check = member.logins.check
     assert await check("ann", "wrong", ADDRESS) == Verdict(0, False), "nobody needs codes yet"
     await member.codes_on()
@@ -159,7 +172,8 @@ async def test_the_code_prompt_does_not_reveal_whether_the_password_was_correct(
 
 
 async def test_only_well_formed_codes_after_a_valid_first_factor_use_up_attempts(
-        member: Member, codes: dict[int, str]) -> None:
+    member: Member, codes: dict[int, str]
+) -> None:
     await member.codes_on()
     row = member.world.machine.users.get("ann")
     assert row is not None
@@ -172,7 +186,8 @@ async def test_only_well_formed_codes_after_a_valid_first_factor_use_up_attempts
 
 
 async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
-        member: Member, codes: dict[int, str]) -> None:
+    member: Member, codes: dict[int, str]
+) -> None:
     await member.codes_on()
     machine = member.world.machine
     stolen = machine.settings.sealed_vault
@@ -182,7 +197,7 @@ async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
     await member.logins.codes.enable("bob", None, "root")
     row = machine.totp.get("bob")
     assert row is not None
-    first, second = (unseal(NEW, VAULT, machine.settings.sealed_vault)[at:at + 32] for at in (32, 64))
+    first, second = (unseal(NEW, VAULT, machine.settings.sealed_vault)[at : at + 32] for at in (32, 64))
     assert first == unseal(OLD, VAULT, stolen)[32:]  # after the marker
     assert len(unseal(second, "totp bob", row.sealed[2:])) == totp.SEED_BYTES
     with pytest.raises(SealBroken):
@@ -199,8 +214,13 @@ async def test_the_api_returns_a_seed_once(member: Member) -> None:
     answer = await client.do("POST", "/api/v1/users/ann/totp", {})
     uri = urlsplit(answer["uri"])
     assert (uri.scheme, uri.netloc, unquote(uri.path)) == ("otpauth", "totp", "/test:ann")
-    assert parse_qs(uri.query) == {"secret": [answer["secret"]], "issuer": ["test"], "algorithm": ["SHA1"],
-                                   "digits": ["6"], "period": ["30"]}
+    assert parse_qs(uri.query) == {
+        "secret": [answer["secret"]],
+        "issuer": ["test"],
+        "algorithm": ["SHA1"],
+        "digits": ["6"],
+        "period": ["30"],
+    }
     assert len(seed_of(answer["secret"])) == totp.SEED_BYTES
     again = await client.do("POST", "/api/v1/users/ann/totp", {})
     assert again["secret"] != answer["secret"]

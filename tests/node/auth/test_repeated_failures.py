@@ -90,10 +90,13 @@ async def test_counts_and_hashes_do_not_reveal_the_password_of_a_user_with_a_sec
     assert (await site.counted(), len(hashed)) == (3, 7)
 
 
-@pytest.mark.parametrize("kind, secret, hashes", [
-    ("password", "old", 2), ("api-key", render_api_key(7, "a" * 43), 0), ("api-key", "perhaps a password", 1)])
+@pytest.mark.parametrize(
+    "kind, secret, hashes",
+    [("password", "old", 2), ("api-key", render_api_key(7, "a" * 43), 0), ("api-key", "perhaps a password", 1)],
+)
 async def test_repeated_failures_cost_bounded_work_are_recorded_and_delay_no_valid_login(
-        site, hashed, kind, secret, hashes, autojump_clock):
+    site, hashed, kind, secret, hashes, autojump_clock
+):
     before = site.machine.applied
     for _ in range(40):
         await site.log_in(secret, kind=kind)

@@ -59,9 +59,19 @@ async def test_simultaneous_logins_share_a_hash_only_if_the_password_is_correct(
     assert hashed == ["right"] + ["wrong"] * 5 and len(node.machine.sessions.list()) == 5
 
 
-@pytest.mark.parametrize("change", [
-    c.UserSet("ann", "hash of new"), c.UserSet("ann", enabled=False), c.UserRemove("ann"), c.UserTotp("ann", b"sealed"),
-    {"networks": "198.51.100.0/24"}, {"protocols": "https"}, {"expires": "2020-01-01T00:00:00Z"}], ids=str)
+@pytest.mark.parametrize(
+    "change",
+    [
+        c.UserSet("ann", "hash of new"),
+        c.UserSet("ann", enabled=False),
+        c.UserRemove("ann"),
+        c.UserTotp("ann", b"sealed"),
+        {"networks": "198.51.100.0/24"},
+        {"protocols": "https"},
+        {"expires": "2020-01-01T00:00:00Z"},
+    ],
+    ids=str,
+)
 async def test_after_a_change_the_cached_password_is_refused_as_slowly_as_a_wrong_one(node, hashed, change):
     assert await logs_in(node)
     node.change("set user ann", **change) if isinstance(change, dict) else node.ok(change)

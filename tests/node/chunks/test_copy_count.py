@@ -17,8 +17,23 @@ N2, N3 = "/api/v1/members/n2", "/api/v1/members/n3"
 
 def status(members, replicas, is_set):
     ids = [member.id for member in members]
-    return describe(Facts("c", members, dict.fromkeys(ids, "alive"), {}, {}, ids[0], 1, 1, True, replicas, 0, ids,
-                          is_replicas_set=is_set))
+    return describe(
+        Facts(
+            "c",
+            members,
+            dict.fromkeys(ids, "alive"),
+            {},
+            {},
+            ids[0],
+            1,
+            1,
+            True,
+            replicas,
+            0,
+            ids,
+            is_replicas_set=is_set,
+        )
+    )
 
 
 @pytest.fixture
@@ -41,13 +56,31 @@ def copies(world):
     return status(world.machine.members.list(), int(row.value), row.is_set)["copies"]
 
 
-@pytest.mark.parametrize(("modes", "set_to", "kept", "configured"), [
-    ("a", 0, 1, 1), ("aa", 0, 2, 2), ("aaw", 0, 2, 2), ("asd", 0, 3, 3), ("aaj", 0, 2, 2), ("aaal", 0, 3, 3),
-    ("aww", 0, 1, 2), ("aw", 0, 1, 2), ("aal", 0, 2, 3), ("all", 0, 1, 3),
-    ("aww", 1, 1, 1), ("aaw", 2, 2, 2), ("aaw", 3, 2, 3), ("a", 3, 1, 3), ("aaa", 5, 3, 5)])
+@pytest.mark.parametrize(
+    ("modes", "set_to", "kept", "configured"),
+    [
+        ("a", 0, 1, 1),
+        ("aa", 0, 2, 2),
+        ("aaw", 0, 2, 2),
+        ("asd", 0, 3, 3),
+        ("aaj", 0, 2, 2),
+        ("aaal", 0, 3, 3),
+        ("aww", 0, 1, 2),
+        ("aw", 0, 1, 2),
+        ("aal", 0, 2, 3),
+        ("all", 0, 1, 3),
+        ("aww", 1, 1, 1),
+        ("aaw", 2, 2, 2),
+        ("aaw", 3, 2, 3),
+        ("a", 3, 1, 3),
+        ("aaa", 5, 3, 5),
+    ],
+)
 def test_fewer_copies_than_configured_degrade_the_verdict_but_not_the_availability(modes, set_to, kept, configured):
-    members = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f", MODES[letter], joined=letter != "j")
-               for n, letter in enumerate(modes)]
+    members = [
+        MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f", MODES[letter], joined=letter != "j")
+        for n, letter in enumerate(modes)
+    ]
     document = status(members, set_to or 3, bool(set_to))
     assert document["copies"] == {"kept": kept, "configured": configured}
     assert (document["verdict"], document["availability"]) == ("degraded" if kept < configured else "ok", "ok")

@@ -44,8 +44,17 @@ class Cluster:
         local_chunks.find_many = AsyncMock(side_effect=lambda ids: list(map(local_chunks.find, ids)))
         fetcher = SimpleNamespace(read=self.read)
         replicator = SimpleNamespace(put=self.put)
-        self.coverage = Coverage("a", links, local_chunks, fetcher, replicator, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
-                                 lambda: self.epoch, lambda: 2)
+        self.coverage = Coverage(
+            "a",
+            links,
+            local_chunks,
+            fetcher,
+            replicator,
+            lambda: STORING,
+            lambda: 3,  # type: ignore[arg-type]
+            lambda: self.epoch,
+            lambda: 2,
+        )
 
     async def durable(self, *places: Any) -> None:
         pass
@@ -146,8 +155,20 @@ async def test_a_malformed_request_is_refused(ids: Any) -> None:
 
 async def test_the_copies_of_an_upload_are_rechecked_only_after_a_placement_change() -> None:
     cluster = Cluster()
-    chunks = Chunks("a", None, None, None, None, lambda: STORING, lambda: 3, cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
-                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
+    chunks = Chunks(
+        "a",
+        None,
+        None,
+        None,
+        None,
+        lambda: STORING,
+        lambda: 3,
+        cluster.coverage,
+        lambda: 2,
+        None,  # type: ignore[arg-type]
+        InUse(lambda upload: True, lambda file, version: True, None),
+        None,
+    )  # type: ignore[arg-type]
     asked: list[Manifest] = []
     real = cluster.coverage.ensure
 
@@ -195,9 +216,20 @@ async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_ackno
 
     cluster.request = request  # type: ignore[method-assign]
     cluster.coverage._links.request = request  # type: ignore[method-assign]
-    chunks = Chunks("a", store, SimpleNamespace(replicate=put), None, None, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
-                    cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
-                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
+    chunks = Chunks(
+        "a",
+        store,
+        SimpleNamespace(replicate=put),
+        None,
+        None,
+        lambda: STORING,
+        lambda: 3,  # type: ignore[arg-type]
+        cluster.coverage,
+        lambda: 2,
+        None,  # type: ignore[arg-type]
+        InUse(lambda upload: True, lambda file, version: True, None),
+        None,
+    )  # type: ignore[arg-type]
     chunks.begin(1, worker, 7)  # type: ignore[arg-type]
     content = Manifest(len(data), 0, chunk_id)
     async with trio.open_nursery() as nursery:

@@ -153,11 +153,22 @@ async def test_an_upload_is_deduplicated_against_all_previously_published_files(
 
 
 # --- what is a hit -----------------------------------------------------------------------------------------------
-@pytest.mark.parametrize(("holders", "down", "is_hit"), [
-    ("abc", "", True), ("ab", "", True), ("bc", "", False), ("a", "", False), ("abc", "c", True), ("abc", "bc", False),
-    ("abc", "a", True), ("ab", "a", False)])
+@pytest.mark.parametrize(
+    ("holders", "down", "is_hit"),
+    [
+        ("abc", "", True),
+        ("ab", "", True),
+        ("bc", "", False),
+        ("a", "", False),
+        ("abc", "c", True),
+        ("abc", "bc", False),
+        ("abc", "a", True),
+        ("ab", "a", False),
+    ],
+)
 async def test_a_hit_needs_confirmation_from_a_write_quorum_of_owners(
-        cluster: Cluster, holders: str, down: str, is_hit: bool) -> None:
+    cluster: Cluster, holders: str, down: str, is_hit: bool
+) -> None:
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
     for member in holders:
@@ -201,9 +212,20 @@ async def test_a_queried_member_syncs_and_reports_the_chunks_that_it_stores(clus
 async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_quorum(cluster: Cluster) -> None:
     quorum, epoch = 2, 7
     coverage = SimpleNamespace(epoch=lambda: epoch)
-    chunks = Chunks("a", None, None, None, None, lambda: [StorageMember(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
-                    lambda: quorum, cluster.hits,
-                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
+    chunks = Chunks(
+        "a",
+        None,
+        None,
+        None,
+        None,
+        lambda: [StorageMember(o, 1) for o in OWNERS],
+        lambda: 3,
+        coverage,  # type: ignore[arg-type]
+        lambda: quorum,
+        cluster.hits,
+        InUse(lambda upload: True, lambda file, version: True, None),
+        None,
+    )  # type: ignore[arg-type]
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
     cluster.held["a"].add(chunk_id)
@@ -227,19 +249,24 @@ async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_q
 
 # --- the sets ----------------------------------------------------------------------------------------------------
 def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: int) -> HomeIndex:
-    return HomeIndex(lambda: world.machine.references, world.machine.path, cluster.read_index,
-                     load_limit_s=LOAD_LIMIT_S, **bounds)
+    return HomeIndex(
+        lambda: world.machine.references, world.machine.path, cluster.read_index, load_limit_s=LOAD_LIMIT_S, **bounds
+    )
 
 
 async def test_large_files_are_indexed_except_below_an_unreadable_index_chunk(
-        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery
+) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + 3 * SLICE)]
     contents = [b"".join(rows[:IDS_PER_INDEX]), b"".join(rows[IDS_PER_INDEX:])]
     indexes = [b"i" * 32, b"j" * 32]
     session = state.login("ann")
     begun_at = state.begin(session, "large")
-    state.ok(c.Publish(session, begun_at["upload"], Manifest(len(rows) * MIB, 1, b"".join(indexes)),
-                       state.placement, "", c.Attrs()))
+    state.ok(
+        c.Publish(
+            session, begun_at["upload"], Manifest(len(rows) * MIB, 1, b"".join(indexes)), state.placement, "", c.Attrs()
+        )
+    )
     cluster.indexes[indexes[1]] = contents[1]
     homes = homes_of(state, nursery, cluster)
     await nursery.start(homes.run)
@@ -250,14 +277,23 @@ async def test_large_files_are_indexed_except_below_an_unreadable_index_chunk(
 
 
 async def test_a_sparse_file_uses_few_entries_of_the_home_index(
-        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery
+) -> None:
     hole, last = b"h" * 32, b"l" * 32
     contents = {b"i" * 32: hole * IDS_PER_INDEX, b"j" * 32: hole * (IDS_PER_INDEX - 1) + last}
     cluster.indexes |= contents
     session = state.login("ann")
     upload = state.begin(session, "sparse")["upload"]
-    state.ok(c.Publish(session, upload, Manifest(32 * IDS_PER_INDEX * MIB, 1, b"i" * 32 * 31 + b"j" * 32),
-                       state.placement, "", c.Attrs()))
+    state.ok(
+        c.Publish(
+            session,
+            upload,
+            Manifest(32 * IDS_PER_INDEX * MIB, 1, b"i" * 32 * 31 + b"j" * 32),
+            state.placement,
+            "",
+            c.Attrs(),
+        )
+    )
     homes = homes_of(state, nursery, cluster)
     await nursery.start(homes.run)
     await homes.refresh(uid(state, "ann"))
@@ -265,7 +301,8 @@ async def test_a_sparse_file_uses_few_entries_of_the_home_index(
 
 
 async def test_the_home_index_is_bounded_and_keeps_the_newest_files(
-        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery
+) -> None:
     homes = homes_of(state, nursery, cluster, home_chunks=40, most_chunks=60)
     await nursery.start(homes.run)
     for user in ("ann", "bob"):
@@ -280,7 +317,8 @@ async def test_the_home_index_is_bounded_and_keeps_the_newest_files(
 
 
 async def test_indexing_of_a_huge_file_stops_at_the_limit_of_its_home(
-        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery
+) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + SLICE + 1)]
     contents = {b"i" * 32: b"".join(rows[:IDS_PER_INDEX]), b"j" * 32: b"".join(rows[IDS_PER_INDEX:])}
     cluster.indexes |= contents
@@ -295,7 +333,8 @@ async def test_indexing_of_a_huge_file_stops_at_the_limit_of_its_home(
 
 
 async def test_at_least_one_slice_of_a_file_is_indexed_even_beyond_the_limit(
-        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery
+) -> None:
     state.put(state.login("ann"), "file", 60 * MIB)
     homes = homes_of(state, nursery, cluster, home_chunks=16, most_chunks=32)
     await nursery.start(homes.run)
@@ -304,7 +343,8 @@ async def test_at_least_one_slice_of_a_file_is_indexed_even_beyond_the_limit(
 
 
 async def test_concurrent_uploads_share_one_index_load_and_wait_a_limited_time(
-        state: World, cluster: Cluster, nursery: trio.Nursery, mock_clock: Any) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery, mock_clock: Any
+) -> None:
     session = state.login("ann")
     upload = state.begin(session, "large")["upload"]
     state.ok(c.Publish(session, upload, Manifest(65 * MIB, 1, b"i" * 32), state.placement, "", c.Attrs()))
@@ -333,7 +373,8 @@ async def test_concurrent_uploads_share_one_index_load_and_wait_a_limited_time(
 
 
 async def test_manifests_are_read_in_pages_and_small_files_left_out(
-        state: World, cluster: Cluster, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    state: World, cluster: Cluster, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("raftmft.node.chunks.home_index.PAGE", 3)
     monkeypatch.setattr("raftmft.node.chunks.home_index.FEW_FILES", 2)
     session = state.login("ann")

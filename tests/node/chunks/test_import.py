@@ -41,8 +41,13 @@ class Backup:
     def add(self, data: bytes, secret: bytes = SECRET) -> Manifest:
         keys, room = ContentKeys(), memoryview(bytearray(MAX_STORED))
         keys.go_by([secret], encrypts=True)
-        manifest, indexes = pack_ids(len(data), [self._put(bytes(keys.encrypt(data[at : at + CHUNK_SIZE], room)))
-                                                 for at in range(0, len(data), CHUNK_SIZE)])
+        manifest, indexes = pack_ids(
+            len(data),
+            [
+                self._put(bytes(keys.encrypt(data[at : at + CHUNK_SIZE], room)))
+                for at in range(0, len(data), CHUNK_SIZE)
+            ],
+        )
         return replace(manifest, ids=b"".join(map(self._put, indexes))) if indexes else manifest
 
     def _put(self, chunk: bytes) -> bytes:
@@ -70,10 +75,20 @@ def run(folder: Path, test: Callable[[Cluster, ChunkImport], Awaitable[None]]) -
                 await member.barrier()
             me = cluster.members[0]
             me.number = me.machine.members.epoch(me.name)
-            await test(cluster, ChunkImport(
-                me.name, me.machine, me, me.fetcher, me.chunks._coverage, me.chunks.in_use,
-                ChunkLocator(me.name, me, me.local_chunks.find_many), lambda: [one.name for one in cluster.members],
-                lambda: [SECRET]))
+            await test(
+                cluster,
+                ChunkImport(
+                    me.name,
+                    me.machine,
+                    me,
+                    me.fetcher,
+                    me.chunks._coverage,
+                    me.chunks.in_use,
+                    ChunkLocator(me.name, me, me.local_chunks.find_many),
+                    lambda: [one.name for one in cluster.members],
+                    lambda: [SECRET],
+                ),
+            )
             background.cancel_scope.cancel()
 
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
@@ -100,8 +115,10 @@ def test_chunks_are_kept_until_the_block_ends_and_downloaded_once(tmp_path, monk
         async with chunks.imported(backup, files) as (_, failed, _):  # they are garbage now
             await sweep(cluster)
             assert not failed and not backup.requests
-            assert all(sum(member.disk.find(chunk_id) is not None for member in cluster.members) >= cluster.quorum
-                       for chunk_id in backup.chunks)
+            assert all(
+                sum(member.disk.find(chunk_id) is not None for member in cluster.members) >= cluster.quorum
+                for chunk_id in backup.chunks
+            )
             reader = contents_of(cluster.members[1])
             for path, data in contents.items():
                 assert b"".join([piece async for piece in reader.read(files[path])]) == data
@@ -113,8 +130,12 @@ def test_chunks_are_kept_until_the_block_ends_and_downloaded_once(tmp_path, monk
 
 def test_a_missing_chunk_or_an_unknown_key_fails_only_its_files(tmp_path):
     backup = Backup()
-    files = {(b"good",): backup.add(b"good"), (b"gone",): backup.add(b"gone"), (b"copy",): backup.add(b"gone"),
-             (b"foreign",): backup.add(b"foreign", b"x" * 32)}
+    files = {
+        (b"good",): backup.add(b"good"),
+        (b"gone",): backup.add(b"gone"),
+        (b"copy",): backup.add(b"gone"),
+        (b"foreign",): backup.add(b"foreign", b"x" * 32),
+    }
     del backup.chunks[files[b"gone",].ids]
 
     async def test(cluster: Cluster, chunks: ChunkImport) -> None:
@@ -125,7 +146,8 @@ def test_a_missing_chunk_or_an_unknown_key_fails_only_its_files(tmp_path):
         async with chunks.imported(backup, files) as (_, failed, _):
             assert failed == gone | {(b"foreign",): FOREIGN_KEY}
             assert {data for member in cluster.members for data in member.disk.data.values()} == {
-                backup.chunks[files[b"good",].ids]}
+                backup.chunks[files[b"good",].ids]
+            }
 
     run(tmp_path, test)
 

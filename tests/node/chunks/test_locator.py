@@ -16,12 +16,18 @@ async def find_many(ids):
 
 
 async def test_peers_are_queried_and_local_chunks_are_looked_up_directly() -> None:
-    links = FakeLinks({"b": [True, False, True], "c": PeerUnreachable("gone"), "d": [True], "e": "yes",
-                       "f": [1, None, True]})
+    links = FakeLinks(
+        {"b": [True, False, True], "c": PeerUnreachable("gone"), "d": [True], "e": "yes", "f": [1, None, True]}
+    )
     holders = ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
     assert await holders.who_holds(IDS, ["a", "b", "c", "d", "e", "f"]) == {
-        "a": [False, True, False], "b": [True, False, True], "c": None, "d": None, "e": None,
-        "f": [False, False, True]}
+        "a": [False, True, False],
+        "b": [True, False, True],
+        "c": None,
+        "d": None,
+        "e": None,
+        "f": [False, False, True],
+    }
     assert set(links.asked) == {(member, ASK_LIMIT_S) for member in "bcdef"}
 
 

@@ -91,12 +91,20 @@ class Member:
         self.state = open_state(data_dir)
         replica = Replica(ME, [ME], self.journal, self.state, timing=QUICK, snapshots=snapshots.held)
         self.driver, self.chunks = RaftDriver(replica, lambda *_: False), LocalChunks(self.store)
-        self.logged = LoggedChunks(self.state, replica, self.store, self.chunks,
-                                   lambda chunk_id: ME in ranking(chunk_id, self.storing)[:3])
+        self.logged = LoggedChunks(
+            self.state, replica, self.store, self.chunks, lambda chunk_id: ME in ranking(chunk_id, self.storing)[:3]
+        )
         checkpointer = Checkpointer(self.driver, self.state, data_dir.state, checkpoint, self.logged.sync)
         self.snapshotter = Snapshotter(self.driver, snapshots, checkpointer, None)
-        self.confirmation = Confirmation(ME, self.logged, lambda: self.state.applied, lambda: (1, self.storing, 3),
-                                         self._markers, self._takers, self._ensure)
+        self.confirmation = Confirmation(
+            ME,
+            self.logged,
+            lambda: self.state.applied,
+            lambda: (1, self.storing, 3),
+            self._markers,
+            self._takers,
+            self._ensure,
+        )
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.chunks.run)
@@ -140,8 +148,10 @@ class Member:
         target = self.state.machine.inline_uploads.prepare(self.session, (name,), truncate=True, mode=None).target
         chunk_id, self.seq = blake3(data).digest(), self.seq + 1
         for _ in range(times):
-            await self.ok(c.PutFile(self.session, target, Manifest(len(data), 0, chunk_id), data, "", c.Attrs()),
-                          c.CommandId(ME, self.epoch, self.seq))
+            await self.ok(
+                c.PutFile(self.session, target, Manifest(len(data), 0, chunk_id), data, "", c.Attrs()),
+                c.CommandId(ME, self.epoch, self.seq),
+            )
         return chunk_id
 
     async def put_many(self, count=12):
@@ -288,8 +298,15 @@ async def test_the_scrub_stores_unconfirmed_chunks_before_it_drops_a_damaged_log
         files = await witness.put_many()
         await witness.compact()
         damage_first_file(witness, files)
-        scrubber = LogScrubber(witness.journal, witness.driver, witness.logged, witness.snapshotter.save, lambda: 0,
-                               lambda: True, witness.folder / "damaged")
+        scrubber = LogScrubber(
+            witness.journal,
+            witness.driver,
+            witness.logged,
+            witness.snapshotter.save,
+            lambda: 0,
+            lambda: True,
+            witness.folder / "damaged",
+        )
         witness.store.is_full = True
         assert not await scrubber.scrub() and (scrubber.bad, scrubber.repaired) == (1, 0)
         witness.store.is_full = False

@@ -36,8 +36,13 @@ def members():
         return b"".join(IDS[:100])
 
     members.is_index_damaged = False
-    members.presence = Presence(lambda chunk_id: chunk_id in members.held["a"], lambda: {"b": "B", "c": "C"},
-                                lambda member: member not in members.dead, who_holds, read_index)
+    members.presence = Presence(
+        lambda chunk_id: chunk_id in members.held["a"],
+        lambda: {"b": "B", "c": "C"},
+        lambda member: member not in members.dead,
+        who_holds,
+        read_index,
+    )
     members.require = members.presence.require
     return members
 

@@ -36,9 +36,20 @@ class Member:
         self.place = SegmentWriter(folder, "w").append(self.id, self.data)
         self.store, self.request = SegmentStore(folder), PutChunk(1, self.id, *self.place)
         other: Any = self
-        self.chunks = Chunks("a", self.store, other, other, other, lambda: [StorageMember(m, 1) for m in members],
-                             lambda: 3, other, lambda: 2, other, InUse(lambda _: True, lambda *_: True, other),
-                             OutgoingCopies(other, other, self.store.read_unverified))
+        self.chunks = Chunks(
+            "a",
+            self.store,
+            other,
+            other,
+            other,
+            lambda: [StorageMember(m, 1) for m in members],
+            lambda: 3,
+            other,
+            lambda: 2,
+            other,
+            InUse(lambda _: True, lambda *_: True, other),
+            OutgoingCopies(other, other, self.store.read_unverified),
+        )
         self.chunks.begin(1, WORKER, 7)
 
     def epoch(self) -> int:

@@ -51,8 +51,9 @@ def world(tmp_path):
     worker = Worker(tmp_path)
     damaged: list[bytes] = []
     uploads: set[int] = set()
-    reclaimer = Reclaimer(store, lambda: [worker], lambda name: set(uploads), lambda: 0.0, damaged.append,
-                          idle_s=0.3, settle_s=0.01)
+    reclaimer = Reclaimer(
+        store, lambda: [worker], lambda name: set(uploads), lambda: 0.0, damaged.append, idle_s=0.3, settle_s=0.01
+    )
     yield SimpleNamespace(store=store, worker=worker, damaged=damaged, uploads=uploads, reclaimer=reclaimer)
     store.close()
     worker.writer.close()
@@ -150,9 +151,15 @@ async def test_damaged_chunks_are_reported_to_the_repairer(world):
 async def test_reclaiming_is_rate_limited_and_can_be_cancelled(monkeypatch):
     slept = []
     clock = SimpleNamespace(now=100.0)
-    monkeypatch.setattr(module, "time", SimpleNamespace(
-        monotonic=lambda: clock.now, thread_time=lambda: 0.0,
-        sleep=lambda s: (slept.append(s), setattr(clock, "now", clock.now + s))))
+    monkeypatch.setattr(
+        module,
+        "time",
+        SimpleNamespace(
+            monotonic=lambda: clock.now,
+            thread_time=lambda: 0.0,
+            sleep=lambda s: (slept.append(s), setattr(clock, "now", clock.now + s)),
+        ),
+    )
     for is_busy, expected in ((False, 10.0), (True, 10.0 * module.BUSY_FACTOR)):
         slept.clear()
         pace = Pace(lambda is_busy=is_busy: is_busy)

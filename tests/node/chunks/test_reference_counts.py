@@ -99,11 +99,21 @@ class Site:
     async def running(self):
         self.state, read = ReplicatedState(self.machine), AsyncMock(side_effect=self.read)
         self.counts = ReferenceCounts(self.path, self.state, read, lambda: self.has_space)
-        self.audit = CountAudit(self.counts, self.folder / "gc.json", self.folder / "recount.db", lambda: 30,
-                                self.published.append)
-        self.sweeper = Sweeper("id-n1", self.state, Mock(barrier=AsyncMock()), Mock(), LocalChunks(self.disk),
-                               self.disk, SimpleNamespace(among=AsyncMock(return_value=self.used)), AsyncMock(), read,
-                               self.counts)
+        self.audit = CountAudit(
+            self.counts, self.folder / "gc.json", self.folder / "recount.db", lambda: 30, self.published.append
+        )
+        self.sweeper = Sweeper(
+            "id-n1",
+            self.state,
+            Mock(barrier=AsyncMock()),
+            Mock(),
+            LocalChunks(self.disk),
+            self.disk,
+            SimpleNamespace(among=AsyncMock(return_value=self.used)),
+            AsyncMock(),
+            read,
+            self.counts,
+        )
         async with trio.open_nursery() as nursery:
             await nursery.start(self.counts.run)
             yield nursery
@@ -153,8 +163,13 @@ def test_the_log_covers_the_registry_and_nothing_bypasses_its_triggers():
 @pytest.mark.parametrize("seed", range(scaled(2, 40)))
 async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monkeypatch, seed):
     """The build after an upgrade is interleaved with the commands, and interrupted again and again."""
-    for module, name, value in ((reference_log, "PAGE", 6), (tally, "STEP_PAGES", 2), (tally, "FOLD_ROWS", 20),
-                                (tally, "MAX_PART_ROWS", 1), (tally, "STEP_INDEXES", 3)):
+    for module, name, value in (
+        (reference_log, "PAGE", 6),
+        (tally, "STEP_PAGES", 2),
+        (tally, "FOLD_ROWS", 20),
+        (tally, "MAX_PART_ROWS", 1),
+        (tally, "STEP_INDEXES", 3),
+    ):
         monkeypatch.setattr(module, name, value)
     site, chance, steps, names = Site(tmp_path, PULL_JOBS), random.Random(seed), [], count()
     scenes, shared = site.scenes, [site.small(), site.large()]
@@ -193,16 +208,28 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
         await site.require_right_counts()
         await site.require_clean_disk()
         assert await site.audited() == 0 and not any(site.published) and site.counts.queue == (0, 0)
-    logged = {source for source, in site.machine._db.execute("SELECT source FROM reference_log WHERE seq > 0")}
+    logged = {source for (source,) in site.machine._db.execute("SELECT source FROM reference_log WHERE seq > 0")}
     assert logged == set(range(len(reference_log.LOGGED)))
     site.machine.abandon()
 
 
-@pytest.mark.parametrize("damage", [
-    "UPDATE counts SET count = count - 1", "DELETE FROM counts", "UPDATE counts SET key = key + 1",
-    f"DELETE FROM counts; DELETE FROM sums WHERE bits = {tally.BUCKET}", "DELETE FROM counts; DELETE FROM sums",
-    "DELETE FROM staged", "DELETE FROM unexpanded", "UPDATE index_chunks SET content = zeroblob(64)",
-    "DELETE FROM index_chunks", "UPDATE progress SET crc = crc + 1", "UPDATE sums SET total = 'text'", ""])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "UPDATE counts SET count = count - 1",
+        "DELETE FROM counts",
+        "UPDATE counts SET key = key + 1",
+        f"DELETE FROM counts; DELETE FROM sums WHERE bits = {tally.BUCKET}",
+        "DELETE FROM counts; DELETE FROM sums",
+        "DELETE FROM staged",
+        "DELETE FROM unexpanded",
+        "UPDATE index_chunks SET content = zeroblob(64)",
+        "DELETE FROM index_chunks",
+        "UPDATE progress SET crc = crc + 1",
+        "UPDATE sums SET total = 'text'",
+        "",
+    ],
+)
 async def test_damaged_counts_delete_nothing_that_is_needed_and_are_rebuilt(site, damage):
     shared = site.small()
     site.put("a", shared), site.put("b", shared), site.put("large", site.large())
@@ -281,13 +308,17 @@ async def test_the_log_is_bounded_and_counts_that_fall_out_of_it_are_rebuilt(sit
         await site.require_clean_disk()
 
 
-@pytest.mark.parametrize(("level", "chunks", "is_trimmed"), [
-    (RELEASE_0_4, 60, False), (RELEASE_0_5, 1, False), (RELEASE_0_5, 60, True)])
+@pytest.mark.parametrize(
+    ("level", "chunks", "is_trimmed"), [(RELEASE_0_4, 60, False), (RELEASE_0_5, 1, False), (RELEASE_0_5, 60, True)]
+)
 def test_the_log_is_bounded_by_bytes_from_level_14(tmp_path, level, chunks, is_trimmed):
     with closing(Site(tmp_path, level).machine) as machine:
         db, start = machine._db, reference_log.head(machine._db)
-        db.execute("WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 8000) "
-                   "INSERT INTO reference_log (ids) SELECT zeroblob(?) FROM n", (32 * chunks,))
+        db.execute(
+            "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 8000) "
+            "INSERT INTO reference_log (ids) SELECT zeroblob(?) FROM n",
+            (32 * chunks,),
+        )
         first, size = db.execute(f"SELECT min(seq), {IDS_BYTES} FROM reference_log").fetchone()
         assert (first > 0) == is_trimmed
         if is_trimmed:

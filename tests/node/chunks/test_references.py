@@ -18,9 +18,11 @@ async def test_chunk_ids_are_mapped_to_the_paths_of_their_files(tmp_path: Path) 
     world.ok(c.UserAdd("ann"))
     session = world.login("ann")
     index = {IDS[190]: b"".join(IDS[100:170])}
-    for name, content in (("small", Manifest(2 * CHUNK_SIZE, 0, IDS[1] + IDS[2])),
-                          ("large", Manifest(70 * CHUNK_SIZE, 1, IDS[190])),
-                          ("odd", Manifest(70 * CHUNK_SIZE, 1, IDS[191]))):
+    for name, content in (
+        ("small", Manifest(2 * CHUNK_SIZE, 0, IDS[1] + IDS[2])),
+        ("large", Manifest(70 * CHUNK_SIZE, 1, IDS[190])),
+        ("odd", Manifest(70 * CHUNK_SIZE, 1, IDS[191])),
+    ):
         upload = world.ok(c.BeginUpload(session, (name.encode(),)))["upload"]
         world.ok(c.Publish(session, upload, content, world.machine.settings.placement, "d"))
 

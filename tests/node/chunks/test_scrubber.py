@@ -68,8 +68,16 @@ class World:
     def make(self) -> Scrubber:
         local_chunks: Any = LocalChunks(self.store)
         repairer: Any = self.repairer
-        return Scrubber(self.store, local_chunks, repairer, self.folder / "scrub.mark", self.look, lambda: self.now_ms,
-                        self.files_of, max_sleep_s=self.max_sleep_s)
+        return Scrubber(
+            self.store,
+            local_chunks,
+            repairer,
+            self.folder / "scrub.mark",
+            self.look,
+            lambda: self.now_ms,
+            self.files_of,
+            max_sleep_s=self.max_sleep_s,
+        )
 
     async def files_of(self, ids: Sequence[bytes]) -> dict[bytes, str]:
         """Every other chunk is of a known file."""
@@ -109,14 +117,21 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 
 async def test_a_requested_scrub_reads_all_chunks_and_repairs_damaged_ones(
-        world: World, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
+    world: World, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
+) -> None:
     bad = [world.damage(3), world.damage(10)]
     await nursery.start(world.scrubber.run)
     began = world.scrubber.begin()
     assert world.scrubber.begin() == began, "it is under way"
     await until(lambda: world.last()["ended_ms"])
-    assert world.last() == {"began_ms": began, "ended_ms": BEGIN_MS, "copies": 12, "bytes": 12 * MIB, "bad": 2,
-                            "repaired": 2}
+    assert world.last() == {
+        "began_ms": began,
+        "ended_ms": BEGIN_MS,
+        "copies": 12,
+        "bytes": 12 * MIB,
+        "bad": 2,
+        "repaired": 2,
+    }
     assert world.repairer.asked == bad
     told = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
     assert len(told) == 2 and "of /ann/3 at " in told[0] and "of no file at " in told[1]
@@ -156,7 +171,8 @@ async def test_a_lost_chunk_is_dropped_from_the_index_again_after_a_restart(worl
 
 
 async def test_a_copy_that_is_dropped_during_the_scrub_does_not_count_as_damaged(
-        world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     chunk_id, real = world.damage(0), module.SegmentWalk.step
 
     def step(walker: module.SegmentWalk) -> Step:
@@ -173,7 +189,8 @@ async def test_a_copy_that_is_dropped_during_the_scrub_does_not_count_as_damaged
 
 
 async def test_a_full_disk_is_reported_once_and_stops_nothing(
-        world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     def write(path: Path, data: bytes) -> None:
         raise OSError(28, "No space left on device")
 
@@ -197,7 +214,8 @@ async def test_the_chunks_of_a_deleted_segment_are_repaired(world: World, nurser
 
 
 async def test_a_scrub_is_paced_evenly_and_resumes_after_a_restart(
-        world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, "BURST_BYTES", 3 * MIB)
     world.max_sleep_s = world.scrubber.max_sleep_s = 0.01
     async with trio.open_nursery() as first:
@@ -244,8 +262,14 @@ async def test_a_manual_scrub_runs_even_if_scheduled_scrubs_are_off(world: World
 def test_saved_progress_is_read_back_and_a_damaged_file_resets_it(tmp_path: Path) -> None:
     file = MarkFile(tmp_path / "mark")
     assert file.read() == Mark()
-    mark = Mark(Round(5, 0, 7, 8, 2, 1), Round(1, 2, 3, 4, 5, 6), True, 77, "node1-000003.seg",
-                [(b"i" * 32, Location("node1-000001.seg", 80, 5))])
+    mark = Mark(
+        Round(5, 0, 7, 8, 2, 1),
+        Round(1, 2, 3, 4, 5, 6),
+        True,
+        77,
+        "node1-000003.seg",
+        [(b"i" * 32, Location("node1-000001.seg", 80, 5))],
+    )
     file.write(mark)
     assert file.read() == mark
     data = (tmp_path / "mark").read_bytes()
@@ -255,7 +279,8 @@ def test_saved_progress_is_read_back_and_a_damaged_file_resets_it(tmp_path: Path
 
 
 async def test_a_bad_copy_that_no_file_needs_is_not_left_as_unrepaired(
-        world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     refuse = world.damage(0)
     monkeypatch.setattr(world.repairer, "damaged", lambda _: None)  # it is neither fetched nor missed
     await nursery.start(world.scrubber.run)

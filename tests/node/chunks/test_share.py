@@ -69,14 +69,18 @@ async def test_a_new_chunk_counts_as_lost_only_with_free_space_and_all_members_r
     assert member.share() is Share.TRAILING
 
 
-@pytest.mark.parametrize(("before", "after", "failed", "others", "share"), [
-    (("abcd", 3), ("abcde", 3), "", Share.COMPLETE, Share.COMPLETE),
-    (("a", 1), ("abc", 3), "", Share.COMPLETE, Share.COMPLETE),
-    (("abcd", 3), ("abc", 3), "", Share.COMPLETE, Share.TRAILING),
-    (("abcd", 3), ("abc", 3), "d", Share.COMPLETE, Share.UNCHECKED),
-    (("abcd", 3), ("abc", 3), "", Share.UNCHECKED, Share.UNCHECKED),
-    (("abcd", 1), ("abcd", 3), "", Share.COMPLETE, Share.UNCHECKED)],
-    ids=["join", "owned everything", "leaving", "forced removal", "leaving with an empty disk", "more replicas"])
+@pytest.mark.parametrize(
+    ("before", "after", "failed", "others", "share"),
+    [
+        (("abcd", 3), ("abcde", 3), "", Share.COMPLETE, Share.COMPLETE),
+        (("a", 1), ("abc", 3), "", Share.COMPLETE, Share.COMPLETE),
+        (("abcd", 3), ("abc", 3), "", Share.COMPLETE, Share.TRAILING),
+        (("abcd", 3), ("abc", 3), "d", Share.COMPLETE, Share.UNCHECKED),
+        (("abcd", 3), ("abc", 3), "", Share.UNCHECKED, Share.UNCHECKED),
+        (("abcd", 1), ("abcd", 3), "", Share.COMPLETE, Share.UNCHECKED),
+    ],
+    ids=["join", "owned everything", "leaving", "forced removal", "leaving with an empty disk", "more replicas"],
+)
 async def test_a_share_is_reassessed_after_a_placement_change(member, before, after, failed, others, share):
     member.others = others
     await member.checked(*before)
@@ -96,8 +100,21 @@ def assurance(member: Member, voters: str, **of_view) -> Assurance:
 async def test_an_upload_awaits_one_copy_more_than_the_voters_can_lose(member, voters, copies):
     assured, replicator, worker = assurance(member, voters), AsyncMock(), Mock()
     assured.sample()
-    chunks = Chunks("a", Mock(), replicator, Mock(), Mock(), lambda: storing("abcde"), lambda: 3, Mock(epoch=lambda: 1),
-                    lambda: 2, Mock(), Mock(), Mock(), extra=assured.extra_copies)
+    chunks = Chunks(
+        "a",
+        Mock(),
+        replicator,
+        Mock(),
+        Mock(),
+        lambda: storing("abcde"),
+        lambda: 3,
+        Mock(epoch=lambda: 1),
+        lambda: 2,
+        Mock(),
+        Mock(),
+        Mock(),
+        extra=assured.extra_copies,
+    )
     chunks.begin(1, worker, 1)
     await chunks.pass_on(worker, Mock(upload=1, id=bytes(32), data=b"x", is_index=False))
     need = replicator.put.await_args.args[-1]

@@ -24,28 +24,50 @@ class Told(DiskSpace):
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.room_bytes, self.is_stuck, self.syncing = 500 * GIB, False, 0.0
-        monkeypatch.setattr(space, "look_at", lambda *_: DiskUsage(
-            1000 * GIB, self.room_bytes + GIB, self.room_bytes, self.is_stuck))
+        monkeypatch.setattr(
+            space, "look_at", lambda *_: DiskUsage(1000 * GIB, self.room_bytes + GIB, self.room_bytes, self.is_stuck)
+        )
         super().__init__("n3", "/data", 256 << 20, lambda member: None, lambda: self.syncing, lambda: Usage(1, 3))
 
 
 def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
-        monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
     disk, seen = Told(monkeypatch), []
-    for room, stuck in ((500, False), (45, False), (40, False), (0, False), (0, True), (0, False), (0.1, False),
-                        (30, False), (200, False)):
+    for room, stuck in (
+        (500, False),
+        (45, False),
+        (40, False),
+        (0, False),
+        (0, True),
+        (0, False),
+        (0.1, False),
+        (30, False),
+        (200, False),
+    ):
         disk.room_bytes, disk.is_stuck = int(room * GIB), stuck
         for _ in range(3):
             seen.append(disk.look())
-    wanted = [Disk.FINE, Disk.FILLING, Disk.FILLING, Disk.FULL, Disk.STUCK, Disk.FULL, Disk.FULL, Disk.FILLING,
-              Disk.FINE]
+    wanted = [
+        Disk.FINE,
+        Disk.FILLING,
+        Disk.FILLING,
+        Disk.FULL,
+        Disk.STUCK,
+        Disk.FULL,
+        Disk.FULL,
+        Disk.FILLING,
+        Disk.FINE,
+    ]
     assert seen[::3] == wanted and seen[1::3] == wanted
     assert [record.getMessage() for record in caplog.records] == [
-        "n3: disk 96 % full", "n3: disk full, accepts no new content; free space there or add members",
+        "n3: disk 96 % full",
+        "n3: disk full, accepts no new content; free space there or add members",
         "n3: disk completely full, nothing can be written; free space there or add members",
         "n3: disk full, accepts no new content; free space there or add members",
-        "n3: disk accepts new content again, it is 97 % full"]
+        "n3: disk accepts new content again, it is 97 % full",
+    ]
 
 
 def test_a_sync_that_takes_long_is_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,9 +100,11 @@ def test_cluster_capacity_accounts_for_all_replicas(rooms: list[int], replicas: 
 
 
 def test_the_cluster_has_as_much_space_as_its_members_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    loads = {"a": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
-             "b": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
-             "old": Load(disk_free=3 * GIB)}
+    loads = {
+        "a": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
+        "b": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
+        "old": Load(disk_free=3 * GIB),
+    }
     disk = Told(monkeypatch)
     disk._load_of = loads.get
     assert disk.volume(loads, 3) == (10 * GIB, 3 * GIB), "two copies are enough once the third member is full"

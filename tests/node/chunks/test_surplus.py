@@ -29,8 +29,19 @@ class Member:
         self._ids_after, store.index.ids_after = store.index.ids_after, self.ids_after
 
     def restarted(self) -> surplus.Surplus:
-        return surplus.Surplus("a", self, self.local_chunks, self.store, "", lambda: (self.epoch, self.storing, 1),
-                               lambda: self.shares, None, self, lambda: self.is_coming, self.path)
+        return surplus.Surplus(
+            "a",
+            self,
+            self.local_chunks,
+            self.store,
+            "",
+            lambda: (self.epoch, self.storing, 1),
+            lambda: self.shares,
+            None,
+            self,
+            lambda: self.is_coming,
+            self.path,
+        )
 
     async def settle(self) -> None:
         while await self.restarted().look():

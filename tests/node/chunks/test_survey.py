@@ -60,15 +60,26 @@ class Cluster:
         links: Any = self
         epoch: Any = self.world
         placing = Placing(MEMBERS, [StorageMember(member, 100) for member in ALL], 3)
-        self.survey = Survey("id-n1", links, self.world.state, self.repairer, lambda: placing, self.who_holds,
-                             self.read, lambda chunk_id: ("id-n1", chunk_id) not in self.missing, patience_s=0.3,
-                             page_s=60.0)  # no page ends because the machine is slow
+        self.survey = Survey(
+            "id-n1",
+            links,
+            self.world.state,
+            self.repairer,
+            lambda: placing,
+            self.who_holds,
+            self.read,
+            lambda chunk_id: ("id-n1", chunk_id) not in self.missing,
+            patience_s=0.3,
+            page_s=60.0,
+        )  # no page ends because the machine is slow
         self.client = Client(CheckApi(epoch, self.survey, lambda: MEMBERS, lambda: 7).operations())  # type: ignore[arg-type,return-value]
 
     async def who_holds(self, ids: Any, members: Any) -> Any:
         self.asked += 1
-        return {member: None if member in self.silent else [(member, i) not in self.missing for i in ids]
-                for member in members}
+        return {
+            member: None if member in self.silent else [(member, i) not in self.missing for i in ids]
+            for member in members
+        }
 
     async def read(self, chunk_id: bytes) -> bytes:
         if chunk_id not in self.index:
@@ -125,8 +136,9 @@ def cluster(tmp_path: Path) -> Cluster:
 
 
 def told(pages: list[dict[str, Any]]) -> list[tuple[str, str, int, list[str]]]:
-    return [(row["path"], row["health"], row["lacking"], row["missing_on"])
-            for page in pages for row in page["lacking"]]
+    return [
+        (row["path"], row["health"], row["lacking"], row["missing_on"]) for page in pages for row in page["lacking"]
+    ]
 
 
 async def test_files_with_missing_copies_are_reported_using_few_requests(cluster: Cluster) -> None:

@@ -275,8 +275,9 @@ async def a_reference_appears_after_its_count_was_read(cluster: Cluster, client:
         raise Lost("the owner has deleted its copy")
 
 
-async def a_checkpoint_under_a_new_placement_covers_only_the_start(cluster: Cluster, client: Client,
-                                                                   begun: Any) -> None:
+async def a_checkpoint_under_a_new_placement_covers_only_the_start(
+    cluster: Cluster, client: Client, begun: Any
+) -> None:
     ids = b"".join([await client.store(begun.upload, number) for number in range(len(IDS))])
     before = list(map(client.member.owners, IDS))
     cluster.append(MemberSet("n3", weight=1000))

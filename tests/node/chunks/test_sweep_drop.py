@@ -18,7 +18,11 @@ async def test_a_large_file_that_is_published_during_the_read_keeps_its_chunks()
         return {FIRST_INDEX: FIRST_DATA, SECOND_INDEX: SECOND_DATA}[index_id]
 
     condemned = {chunk_id: [place] for chunk_id in (FIRST_DATA, SECOND_DATA, GARBAGE)}
-    sweeper = Mock(_read_index=read_index, _local_chunks=Mock(condemned=set(condemned), dropped=0), dropped_chunks=0,
-                   dropped_bytes=0)
+    sweeper = Mock(
+        _read_index=read_index,
+        _local_chunks=Mock(condemned=set(condemned), dropped=0),
+        dropped_chunks=0,
+        dropped_bytes=0,
+    )
     await Sweeper._drop(sweeper, condemned, names)
     sweeper._storage.drop.assert_called_once_with(GARBAGE, place)

@@ -14,26 +14,58 @@ from raftmft.node.members.view import ClusterView
 
 def view(modes: str, away: str = "", quorum: bool = True, zones: str = "") -> Any:
     """Members a, b, c... with modes by letter (s stores, w witness, l learner), and zones; those in `away` are gone."""
-    rows = [MemberRow(chr(97 + i), chr(97 + i), "h", 1, 1, 1, "f", "witness" if mode == "w" else "active",
-                      joined=int(mode != "l"), zone=zones[i:i + 1]) for i, mode in enumerate(modes)]
+    rows = [
+        MemberRow(
+            chr(97 + i),
+            chr(97 + i),
+            "h",
+            1,
+            1,
+            1,
+            "f",
+            "witness" if mode == "w" else "active",
+            joined=int(mode != "l"),
+            zone=zones[i : i + 1],
+        )
+        for i, mode in enumerate(modes)
+    ]
     voters = tuple(row.id for row in rows if row.joined)
     machine = SimpleNamespace(is_bootstrapped=True, options={"replicas": 3})
     status = SimpleNamespace(has_quorum=quorum, leader="a", configuration=SimpleNamespace(voters=voters))
     seen: Any = {row.id: SimpleNamespace(state="dead" if row.id in away else "alive", load=None) for row in rows}
-    made = ClusterView(SimpleNamespace(me="a", replicas=3), SimpleNamespace(machine=machine),  # type: ignore[arg-type]
-                       SimpleNamespace(status=lambda: status), SimpleNamespace(rows=lambda: tuple(rows)))  # type: ignore[arg-type]
+    made = ClusterView(
+        SimpleNamespace(me="a", replicas=3),
+        SimpleNamespace(machine=machine),  # type: ignore[arg-type]
+        SimpleNamespace(status=lambda: status),
+        SimpleNamespace(rows=lambda: tuple(rows)),
+    )  # type: ignore[arg-type]
     gossip: Any = SimpleNamespace(view=lambda: seen, state_of=lambda member: seen[member].state)
     made.listen_to(gossip, lambda: None, lambda member: False)
     return made
 
 
-@pytest.mark.parametrize(("modes", "away", "quorum", "expected"), [
-    ("sss", "", True, 2), ("sss", "b", True, 2), ("sss", "bc", True, 2), ("sssss", "de", True, 2), ("ss", "b", True, 2),
-    ("ssw", "", True, 2), ("ssw", "c", True, 2), ("ssw", "b", True, 1), ("ssw", "b", False, 2),
-    ("sssww", "bc", True, 1), ("sssww", "b", True, 2), ("ssl", "b", True, 2), ("s", "", True, 1), ("sww", "", True, 1),
-])
+@pytest.mark.parametrize(
+    ("modes", "away", "quorum", "expected"),
+    [
+        ("sss", "", True, 2),
+        ("sss", "b", True, 2),
+        ("sss", "bc", True, 2),
+        ("sssss", "de", True, 2),
+        ("ss", "b", True, 2),
+        ("ssw", "", True, 2),
+        ("ssw", "c", True, 2),
+        ("ssw", "b", True, 1),
+        ("ssw", "b", False, 2),
+        ("sssww", "bc", True, 1),
+        ("sssww", "b", True, 2),
+        ("ssl", "b", True, 2),
+        ("s", "", True, 1),
+        ("sww", "", True, 1),
+    ],
+)
 def test_the_write_quorum_is_reduced_only_in_clusters_with_witnesses(
-        modes: str, away: str, quorum: bool, expected: int) -> None:
+    modes: str, away: str, quorum: bool, expected: int
+) -> None:
     assert view(modes, away, quorum).write_quorum() == expected
 
 
@@ -62,10 +94,12 @@ def test_an_active_link_overrides_gossip() -> None:
     assert made.write_quorum() == 2
 
 
-@pytest.mark.parametrize(("storing", "voters", "least"),
-                         [(3, 3, 2), (5, 5, 3), (2, 3, 1), (1, 3, 1), (2, 2, 2), (4, 5, 2)])
+@pytest.mark.parametrize(
+    ("storing", "voters", "least"), [(3, 3, 2), (5, 5, 3), (2, 3, 1), (1, 3, 1), (2, 2, 2), (4, 5, 2)]
+)
 def test_least_holders_counts_the_storing_members_left_after_a_minority_fails(
-        storing: int, voters: int, least: int) -> None:
+    storing: int, voters: int, least: int
+) -> None:
     assert least_holders(storing, voters) == least
 
 

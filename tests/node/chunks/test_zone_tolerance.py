@@ -14,8 +14,20 @@ from raftmft.node.members.zone_tolerance import describe_zones, zones
 
 def members(places: str) -> list[MemberRow]:
     """One for each word, like a1: its zone is the letter ("-": none); one in upper case is a witness."""
-    return [MemberRow(f"id-{word}", word, "h", 1, 1, 1, "f", "witness" if word[0].isupper() else "active",
-                      zone=word[0].lower().strip("-")) for word in places.split()]
+    return [
+        MemberRow(
+            f"id-{word}",
+            word,
+            "h",
+            1,
+            1,
+            1,
+            "f",
+            "witness" if word[0].isupper() else "active",
+            zone=word[0].lower().strip("-"),
+        )
+        for word in places.split()
+    ]
 
 
 def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int = 0) -> dict[str, str]:
@@ -74,5 +86,7 @@ def test_zone_tolerance_is_described_in_readable_lines() -> None:
         return describe_zones(zones(rows, [row.id for row in rows], (), replicas, 0))
 
     assert lines("a1 b1 c1") == ["tolerates the loss of any one zone: a (a1), b (b1), c (c1)"]
-    assert lines("a1 a2 b1") == ["tolerates the loss of zone b (b1)",
-                                 f"cannot tolerate the loss of zone a (a1, a2): {VOTES}"]
+    assert lines("a1 a2 b1") == [
+        "tolerates the loss of zone b (b1)",
+        f"cannot tolerate the loss of zone a (a1, a2): {VOTES}",
+    ]

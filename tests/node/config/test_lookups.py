@@ -31,8 +31,18 @@ from tests.support.node.features import attention_of, features_of
 
 A, B, C = PARTNERS = [many_partners.name_of(number) for number in (4, 9, 14)]
 LONG = "l" * (lookups.MAX_PREFIX_BYTES + 1)
-PATTERNS = ["*", "A*", "ab?,b*", "!a*", "*.csv", "[ab]*", "ab", "é*", f"{LONG}a*",
-            ",".join(map("a{}".format, range(70)))]
+PATTERNS = [
+    "*",
+    "A*",
+    "ab?,b*",
+    "!a*",
+    "*.csv",
+    "[ab]*",
+    "ab",
+    "é*",
+    f"{LONG}a*",
+    ",".join(map("a{}".format, range(70))),
+]
 NAMES = ["a", "AB.", "abc", "b.csv", "a69", "éa", f"{LONG}a", f"{LONG}b"]
 DAY_MS = 86_400_000
 
@@ -40,8 +50,12 @@ DAY_MS = 86_400_000
 @pytest.fixture
 async def site(tmp_path):
     cluster = Cluster(tmp_path, PULL_JOBS)
-    await cluster.do("POST", "/apply", document=many_partners.document((4, 9, 14), "127.0.0.1:9", "0 3 * * *"),
-                     secrets=many_partners.SECRETS)
+    await cluster.do(
+        "POST",
+        "/apply",
+        document=many_partners.document((4, 9, 14), "127.0.0.1:9", "0 3 * * *"),
+        secrets=many_partners.SECRETS,
+    )
     return cluster
 
 
@@ -69,9 +83,18 @@ async def test_the_same_rules_match_as_in_a_scan(site):
 
     def change(_):
         for _ in range(150):
-            site.ok(rule(site, name := f"r{pick(range(120))}", on=pick([["upload"], ["delete", "upload"], ["delete"]]),
-                         users=pick([*lists, [7, [], "\ud800"]]), groups=pick(lists), folders=pick(lists),
-                         names=pick(["", "\ufffd*", *PATTERNS]), enabled=pick([True, True, False])))
+            site.ok(
+                rule(
+                    site,
+                    name := f"r{pick(range(120))}",
+                    on=pick([["upload"], ["delete", "upload"], ["delete"]]),
+                    users=pick([*lists, [7, [], "\ud800"]]),
+                    groups=pick(lists),
+                    folders=pick(lists),
+                    names=pick(["", "\ufffd*", *PATTERNS]),
+                    enabled=pick([True, True, False]),
+                )
+            )
         site.ok(c.RuleSet(name, "", rules.all[name].version))
 
     for step in (change, upgrade, change):
@@ -90,23 +113,38 @@ async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
 
     def change(_):
         for _ in range(150):
-            site.ok(expectation(site, name := f"e{pick(range(120))}", user=pick(["", "", A]), names=pick(PATTERNS),
-                                folder=pick(["", *folders]), enabled=pick([True, True, False])))
+            site.ok(
+                expectation(
+                    site,
+                    name := f"e{pick(range(120))}",
+                    user=pick(["", "", A]),
+                    names=pick(PATTERNS),
+                    folder=pick(["", *folders]),
+                    enabled=pick([True, True, False]),
+                )
+            )
         site.ok(c.ExpectationSet(name, "", store.get(name).version))
 
     for step in (change, upgrade, change):
         step(site)
         watches, groups = [Watch.of(one.name, one.terms) for one in store.all() if one.terms.enabled], {}
         for user, folder, name in product((A, B), folders, NAMES):
-            selected = sorted((one for one in watches if store.selects(one, f"{folder}/{name}", user)),
-                              key=lambda one: (-len(one.terms.folder), not one.terms.user))
+            selected = sorted(
+                (one for one in watches if store.selects(one, f"{folder}/{name}", user)),
+                key=lambda one: (-len(one.terms.folder), not one.terms.user),
+            )
             assert list(store.selecting(f"{folder}/{name}", user)) == selected
         for one in watches:
             groups.setdefault((one.terms.user, one.terms.folder), []).append(one)
         for user, before, after in product((A, B), ("/:g/x", *folders), folders):
             assert store.entered(user, before, after) == [
-                one for (sender, folder), group in groups.items() for one in group if sender in ("", user)
-                and not one.terms.covers(before) and (one.terms.covers(after) or folder.startswith(f"{after}/"))]
+                one
+                for (sender, folder), group in groups.items()
+                for one in group
+                if sender in ("", user)
+                and not one.terms.covers(before)
+                and (one.terms.covers(after) or folder.startswith(f"{after}/"))
+            ]
 
 
 async def test_references_managers_and_totals_survive_the_upgrade(site):
@@ -119,7 +157,10 @@ async def test_references_managers_and_totals_survive_the_upgrade(site):
     for step in (id, upgrade):
         step(site)
         assert list(map(str, machine.connections.references(A))) == [
-            f"rule {A}-other", "waiting events of rule push", f"job {A}"]
+            f"rule {A}-other",
+            "waiting events of rule push",
+            f"job {A}",
+        ]
         assert machine.managers.part_of(f"admin token {A}") == {A} and machine.rules.counts()["waiting"] == 1
         assert (*machine.catalog.totals(), machine.catalog.total_partial_bytes()) == (3, 6, 9)
     site.ok(c.EventStep(1, 0))
@@ -166,8 +207,14 @@ async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_
         visited.append(name)
         return now + {"a": 10, "b": 100}[name]
 
-    for now, changed, expected in ((1, "", "ab"), (10, "", ""), (11, "", "a"), (12, "b", "b"), (101, "", "a"),
-                                   (50, "", "ab")):
+    for now, changed, expected in (
+        (1, "", "ab"),
+        (10, "", ""),
+        (11, "", "a"),
+        (12, "b", "b"),
+        (101, "", "a"),
+        (50, "", "ab"),
+    ):
         changes += [(now, name) for name in changed]
         visited.clear()
         await timetable.visit_due(now, visit)

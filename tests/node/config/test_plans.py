@@ -91,16 +91,26 @@ async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expir
 
 
 async def test_a_plan_can_contain_commands_as_steps(w):
-    await w.run([Change("add", "folder", "f", {}), RetentionSet("/:f", trash_s=60), RuleSet("a", RULE, 0),
-                 RuleSet("b", RULE, 0), USERS[0], c.UserTotp("u00", b"\x00sealed"), c.BanAdd("192.0.2.0/24")])
+    await w.run(
+        [
+            Change("add", "folder", "f", {}),
+            RetentionSet("/:f", trash_s=60),
+            RuleSet("a", RULE, 0),
+            RuleSet("b", RULE, 0),
+            USERS[0],
+            c.UserTotp("u00", b"\x00sealed"),
+            c.BanAdd("192.0.2.0/24"),
+        ]
+    )
     assert list(w.machine.rules.all) == ["a", "b"] and w.machine.retention.policies.all()[0].trash_s == 60
     assert w.rows("SELECT sealed FROM totp") == [(b"\x00sealed",)] and w.rows("SELECT count(*) FROM bans") == [(1,)]
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-@pytest.mark.parametrize(("last", "text"), [
-    (USERS[0], "user u00: the user u00 exists already"),
-    (RetentionSet("/u00", write_once_s=60), "/u00: .*keepers.*")])
+@pytest.mark.parametrize(
+    ("last", "text"),
+    [(USERS[0], "user u00: the user u00 exists already"), (RetentionSet("/u00", write_once_s=60), "/u00: .*keepers.*")],
+)
 async def test_an_invalid_last_step_is_refused_before_any_step_is_applied(w, last, text, dry_run):
     with pytest.raises(Rejected, match=f"^{text}$") as refusal:
         await w.run([*USERS, last], dry_run=dry_run)
@@ -158,10 +168,13 @@ async def test_a_second_plan_is_rehearsed_after_the_first_has_finished(w):
 @pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
 async def test_new_kinds_of_step_are_refused_below_their_feature_level(w):
     grant = {"folder": "f", "at": "/f", "path": "/", "rights": "all", "subdirectory": "/{user}"}
-    for step in (RuleSet("a", RULE, 0), Change("grant", "user", "u00", grant),
-                 Change("set", "user", "u00", {"grants": [grant]}),
-                 Change("add", "folder", "f", {"max_directories": 1}),
-                 Change("add", "directory", "d", {"template": {"max_directories": 1}})):
+    for step in (
+        RuleSet("a", RULE, 0),
+        Change("grant", "user", "u00", grant),
+        Change("set", "user", "u00", {"grants": [grant]}),
+        Change("add", "folder", "f", {"max_directories": 1}),
+        Change("add", "directory", "d", {"template": {"max_directories": 1}}),
+    ):
         with pytest.raises(Rejected, match="needs feature level 7"):
             await w.run([USERS[0], step])
     await w.run([*USERS, Change("add", "folder", "f", {"max_directories": 0})])
@@ -175,8 +188,17 @@ def large(w, monkeypatch, request):
     monkeypatch.setattr(plans, "NAMES_PER_COST", 1)
     monkeypatch.setattr(tree_removal, "NAMES_AT_ONCE", 7)
     grants = [{"folder": "f", "at": "/", "path": "/", "rights": "all"}] * (request.param == "folder")
-    w.ok(Arrange(encode([Change("add", "folder", "f", {}), Change("add", "user", "ann", {"grants": grants}),
-                         Change("add", "user", "bob", {})])))
+    w.ok(
+        Arrange(
+            encode(
+                [
+                    Change("add", "folder", "f", {}),
+                    Change("add", "user", "ann", {"grants": grants}),
+                    Change("add", "user", "bob", {}),
+                ]
+            )
+        )
+    )
     w.session, w.tree = w.login("ann"), "/:f" if grants else "/ann"
     w.removal = Change("remove", request.param, w.tree.lstrip("/:"), {"force": True})
     w.ok(RetentionSet(w.tree, trash_s=60))
@@ -237,7 +259,7 @@ async def test_a_policy_that_is_set_meanwhile_stops_the_removal_at_once(large):
 @pytest.mark.parametrize("large", ["user"], indirect=True)
 async def test_a_partly_removed_tree_has_only_valid_file_names(large):
     def check():
-        for name, in large.rows("SELECT name FROM dentries"):
+        for (name,) in large.rows("SELECT name FROM dentries"):
             check_path((name,))
 
     inner = large.machine.namespace.stat("ann", (b"d", b"d"))["id"]

@@ -18,34 +18,53 @@ SETTINGS = job().settings
 
 def options(kind: str, port: int) -> dict[str, str]:
     server = {"server": f"127.0.0.1:{port}"}
-    return {"webhook": {"url": f"http://127.0.0.1:{port}"}, "mail": {**server, "from": "a@b", "to": "c@d", "tls": "no"},
-            "amqp": {**server, "user": "u", "password": "sesame", "routing_key": "q", "tls": "no"},
-            "kafka": {**server, "topic": "t", "tls": "no"},
-            "push": {**server, "user": "u", "password": "sesame", "host_key": "SHA256:" + "A" * 43}}[kind]
+    return {
+        "webhook": {"url": f"http://127.0.0.1:{port}"},
+        "mail": {**server, "from": "a@b", "to": "c@d", "tls": "no"},
+        "amqp": {**server, "user": "u", "password": "sesame", "routing_key": "q", "tls": "no"},
+        "kafka": {**server, "topic": "t", "tls": "no"},
+        "push": {**server, "user": "u", "password": "sesame", "host_key": "SHA256:" + "A" * 43},
+    }[kind]
 
 
 def answer_once(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
     answers, real = [[(0, 0, 0, "", (address, 0)) for address in addresses]], socket.getaddrinfo
-    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *rest, **more: (
-        real(host, *rest, **more) if host in ("127.0.0.1", b"127.0.0.1") else answers.pop()))
+    monkeypatch.setattr(
+        socket,
+        "getaddrinfo",
+        lambda host, *rest, **more: real(host, *rest, **more) if host in ("127.0.0.1", b"127.0.0.1") else answers.pop(),
+    )
 
 
 def test_loopback_link_local_metadata_and_multicast_addresses_are_refused() -> None:
-    refused = ("127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::", "169.254.1.1", "fe80::1%eth0",
-               "64:ff9b::a9fe:101", "fd00:ec2::254", "224.0.0.1")
+    refused = (
+        "127.0.0.1",
+        "127.9.9.9",
+        "::1",
+        "::ffff:127.0.0.1",
+        "0.0.0.0",
+        "::",
+        "169.254.1.1",
+        "fe80::1%eth0",
+        "64:ff9b::a9fe:101",
+        "fd00:ec2::254",
+        "224.0.0.1",
+    )
     assert tuple(filter(allowed_addresses.objection, (*refused, "10.0.0.1", "192.0.2.1", "2001:db8::1"))) == refused
 
 
 @pytest.mark.parametrize("allowed", ["", "hook.test:81", "127.0.0.1", "test"])
 async def test_a_name_is_refused_if_any_of_its_addresses_is_refused(
-        monkeypatch: pytest.MonkeyPatch, allowed: str) -> None:
+    monkeypatch: pytest.MonkeyPatch, allowed: str
+) -> None:
     answer_once(monkeypatch, "192.0.2.1", "127.0.0.1")
     with pytest.raises(Failed, match="hook.test:80 is a loopback address.*rules.allowed_hosts"):
         await allowed_addresses.resolve(machine(allowed), SETTINGS, "hook.test", 80)
 
 
 async def test_the_checked_address_is_dialed_without_a_second_lookup(
-        nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     port = await serve(nursery, lambda stream: stream.send_all(b"!"))
     answer_once(monkeypatch, "127.0.0.1")
     async with await allowed_addresses.connect(machine(f"HOOK.test:{port}"), SETTINGS, "hook.test.", port) as stream:
@@ -69,7 +88,8 @@ def test_allowed_hosts_are_normalized_and_validated() -> None:
 
 @pytest.mark.parametrize("kind", ["webhook", "mail", "push", "amqp", "kafka"])
 async def test_each_action_checks_allowed_hosts_and_disconnects_when_cancelled(
-        nursery: trio.Nursery, kind: str) -> None:
+    nursery: trio.Nursery, kind: str
+) -> None:
     limit, left = trio.CancelScope(), trio.Event()
 
     async def hang(stream: trio.SocketStream) -> None:

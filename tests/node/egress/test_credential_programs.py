@@ -68,8 +68,9 @@ def issuer(clock: Clock, lifetime_s: float) -> tuple[credential_programs.Program
 
 
 @pytest.mark.parametrize(("lifetime_s", "kept_s"), [(3600, 2700), (900, 450), (43_200, 3600), (0, 3600)])
-async def test_all_jobs_share_one_run_until_shortly_before_the_expiry(clock: Clock, lifetime_s: int,
-                                                                      kept_s: int) -> None:
+async def test_all_jobs_share_one_run_until_shortly_before_the_expiry(
+    clock: Clock, lifetime_s: int, kept_s: int
+) -> None:
     program, state = issuer(clock, lifetime_s)
     async with trio.open_nursery() as jobs:
         for _ in range(3):
@@ -95,8 +96,9 @@ async def test_valid_credentials_outlast_a_failing_program_which_is_not_run_for_
     assert (await program.get()).access_key == "4"
 
 
-async def test_a_hanging_renewal_delays_only_one_job_even_if_that_gives_up(clock: Clock,
-                                                                           autojump_clock: object) -> None:
+async def test_a_hanging_renewal_delays_only_one_job_even_if_that_gives_up(
+    clock: Clock, autojump_clock: object
+) -> None:
     program, state = issuer(clock, 900)
     await program.get()
     state.hangs = True
@@ -118,18 +120,33 @@ async def test_refused_credentials_are_replaced_once(clock: Clock) -> None:
     assert [(await program.get(refused)).access_key for refused in ("1", "1", "2")] == ["2", "2", "2"]
 
 
-@pytest.mark.parametrize(("expiration", "until_s"), [
-    ("2033-05-18T03:33:20Z", 2e9), ("2033-05-18t05:33:20.000000000+02:00", 2e9), ("2033-05-18 03:33:20", 2e9),
-    ("2033-05-18T03:33:20UTC", 2e9), (None, math.inf)])
+@pytest.mark.parametrize(
+    ("expiration", "until_s"),
+    [
+        ("2033-05-18T03:33:20Z", 2e9),
+        ("2033-05-18t05:33:20.000000000+02:00", 2e9),
+        ("2033-05-18 03:33:20", 2e9),
+        ("2033-05-18T03:33:20UTC", 2e9),
+        (None, math.inf),
+    ],
+)
 def test_the_expiration_is_parsed_in_each_format(expiration: str | None, until_s: float) -> None:
     output = json.dumps(KEYS | {"Expiration": expiration, "AccountId": "1"}, indent=2).encode("utf-8-sig")
     assert astuple(credentials.parse(output)) == ("id", "sesame", "sesame-token", until_s)
 
 
-@pytest.mark.parametrize(("output", "message"), [
-    ("", "nothing"), ("Welcome!\n" + json.dumps(KEYS), "other than one JSON object"), ({"Version": 2}, "Version"),
-    ({"SecretAccessKey": None}, "no valid SecretAccessKey"), ({"SessionToken": "a\r\nb"}, "no valid SessionToken"),
-    ({"Expiration": 2e9}, "Expiration that is not a time"), ({"Expiration": "2001-01-01T00:00:00Z"}, "have expired")])
+@pytest.mark.parametrize(
+    ("output", "message"),
+    [
+        ("", "nothing"),
+        ("Welcome!\n" + json.dumps(KEYS), "other than one JSON object"),
+        ({"Version": 2}, "Version"),
+        ({"SecretAccessKey": None}, "no valid SecretAccessKey"),
+        ({"SessionToken": "a\r\nb"}, "no valid SessionToken"),
+        ({"Expiration": 2e9}, "Expiration that is not a time"),
+        ({"Expiration": "2001-01-01T00:00:00Z"}, "have expired"),
+    ],
+)
 async def test_wrong_output_is_described_but_not_repeated(output: Any, message: str) -> None:
     async def run(_: Sequence[str]) -> Ran:
         return Ran(0, (output if isinstance(output, str) else json.dumps(KEYS | output)).encode(), b"sesame")
@@ -139,9 +156,15 @@ async def test_wrong_output_is_described_but_not_repeated(output: Any, message: 
     assert "sesame" not in str(error.value)
 
 
-@pytest.mark.parametrize(("script", "message"), [
-    ("echo sesame; echo sesame >&2; exit 3", "exited with status 3"), ("yes sesame", "wrote more than 1 MiB"),
-    ("sleep 600", "did not finish within"), ("", "does not allow this program; add commands =")])
+@pytest.mark.parametrize(
+    ("script", "message"),
+    [
+        ("echo sesame; echo sesame >&2; exit 3", "exited with status 3"),
+        ("yes sesame", "wrote more than 1 MiB"),
+        ("sleep 600", "did not finish within"),
+        ("", "does not allow this program; add commands ="),
+    ],
+)
 async def test_a_program_that_misbehaves_gets_a_one_line_error(tmp_path: Path, script: str, message: str) -> None:
     (program := KeyProgram(tmp_path)).does(script)
     run = partial(run_allowed, Settings("a", "a", **(program.settings if script else {})))
@@ -162,7 +185,8 @@ def tokens_of(proxy: FaultyProxy, method: str) -> list[str]:
 
 @pytest.mark.slow
 def test_credentials_are_renewed_in_the_middle_of_a_multipart_upload(
-        s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     bucket, program = on_minio(s3_proxy.minio, s3_proxy.port), KeyProgram(tmp_path)
     first, second = program.prints(assume_role(s3_proxy.minio)), assume_role(s3_proxy.minio)
     answers = credential_programs.answers(Settings("a", "a", **program.settings))
@@ -182,8 +206,9 @@ def test_credentials_are_renewed_in_the_middle_of_a_multipart_upload(
 
 
 @pytest.mark.slow
-def test_a_backup_continues_with_new_credentials_after_a_refusal(s3_proxy: FaultyProxy, tmp_path: Path,
-                                                                 clock: Clock) -> None:
+def test_a_backup_continues_with_new_credentials_after_a_refusal(
+    s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock
+) -> None:
     program = KeyProgram(tmp_path)
     location = Location(s3_proxy.target().location.url, {"credential_process": program.command})
     program.prints(assume_role(s3_proxy.minio) | {"SessionToken": "revoked"})

@@ -69,11 +69,21 @@ def test_an_unanswered_lookup_is_awaited_once_and_does_not_shorten_the_wait_for_
     assert [dns.wait_s(host) for host in ("a.test", "A.test", "a.test", "b.test")] == [MAX_WAIT_S, 0, 0, MAX_WAIT_S]
 
 
-@pytest.mark.parametrize(("answer", "after_s", "wait_s"), [
-    (None, 10, SILENT_WAIT_S), (None, 2, SILENT_WAIT_S), ([], 10, SILENT_WAIT_S), (INTERNAL, 6, SILENT_WAIT_S),
-    (INTERNAL, 3, MAX_WAIT_S), ([], 0, MAX_WAIT_S), (None, 0, MAX_WAIT_S)])
+@pytest.mark.parametrize(
+    ("answer", "after_s", "wait_s"),
+    [
+        (None, 10, SILENT_WAIT_S),
+        (None, 2, SILENT_WAIT_S),
+        ([], 10, SILENT_WAIT_S),
+        (INTERNAL, 6, SILENT_WAIT_S),
+        (INTERNAL, 3, MAX_WAIT_S),
+        ([], 0, MAX_WAIT_S),
+        (None, 0, MAX_WAIT_S),
+    ],
+)
 def test_the_wait_for_dns_depends_on_the_previous_lookup(
-        dns: Dns, answer: list[str] | None, after_s: int, wait_s: float) -> None:
+    dns: Dns, answer: list[str] | None, after_s: int, wait_s: float
+) -> None:
     dns.once("a.test", answer, after_s)
     assert dns.wait_s("a.test") == wait_s
 
@@ -124,8 +134,10 @@ async def test_late_dns_answers_are_used_while_the_resolver_does_not_respond(dns
     assert await proxies.route(machine(), SETTINGS, "outside.test", 443) == (LOOPBACK, SETTINGS.proxy)
 
 
-@pytest.mark.parametrize(("answered", "asked", "previous"), [
-    ("a.test", "A.test.", LOOPBACK), ("a.test.", "a.test", LOOPBACK), ("a", "a.", []), ("a.", "a", [])])
+@pytest.mark.parametrize(
+    ("answered", "asked", "previous"),
+    [("a.test", "A.test.", LOOPBACK), ("a.test.", "a.test", LOOPBACK), ("a", "a.", []), ("a.", "a", [])],
+)
 def test_a_final_dot_does_not_hide_previous_addresses(dns: Dns, answered: str, asked: str, previous: list[str]) -> None:
     dns.once(answered, LOOPBACK)
     assert dns.resolver.conclude(dns.resolver.start(asked)) == previous
@@ -147,9 +159,11 @@ async def test_an_unanswered_name_of_a_member_does_not_prevent_the_check(dns: Dn
         await proxies.route(machine("", member), SETTINGS, "a.test", 22)
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:7f00:1", "127.1", "0x7F000001", "0177.0.0.1.", "2130706433",
-                                  "LocalHost."])
-async def test_loopback_is_refused_in_any_spelling_without_an_answer(dns: Dns, host: str,
-                                                                     autojump_clock: trio.abc.Clock) -> None:
+@pytest.mark.parametrize(
+    "host", ["127.0.0.1", "::ffff:7f00:1", "127.1", "0x7F000001", "0177.0.0.1.", "2130706433", "LocalHost."]
+)
+async def test_loopback_is_refused_in_any_spelling_without_an_answer(
+    dns: Dns, host: str, autojump_clock: trio.abc.Clock
+) -> None:
     with pytest.raises(Refused):
         await proxies.check_target(machine(), SETTINGS, host, 443)

@@ -81,21 +81,32 @@ async def test_https_is_tunnelled_and_only_the_proxy_gets_its_credentials(nurser
 async def test_http_is_sent_in_absolute_form(nursery: trio.Nursery) -> None:
     upstream, got = await receiver(nursery)
     address, heads = await proxy(nursery, upstream)
-    await do("webhook", job(allowed=address), url="http://hook.test:81/{{name}}",
-             proxy=f"http://{CREDENTIALS}@{address}/")
+    await do(
+        "webhook", job(allowed=address), url="http://hook.test:81/{{name}}", proxy=f"http://{CREDENTIALS}@{address}/"
+    )
     [head] = heads
     assert head[:2] == ["POST http://hook.test:81/a.csv HTTP/1.1", "host: hook.test:81"] and AUTHORIZATION in head
     assert len(got) == 1
 
 
-@pytest.mark.parametrize(("scheme", "status", "credentials", "message"), [
-    ("https", 407, "", "requires authentication"), ("https", 407, "u:sesame@", "rejected the user name or password"),
-    ("https", 403, "u:sesame@", "denies access to hook.test:443"), ("https", 502, "", "cannot reach hook.test:443"),
-    ("https", 410, "", "did not open a tunnel"), ("http", 407, "u:sesame@", "rejected the user name or password"),
-    ("https", 401, "u:sesame@", "rejected the user name or password"), ("https", 500, "", "cannot reach"),
-    ("http", 403, "u:sesame@", "proxy allows this host"), ("http", 502, "", "proxy can reach")])
-async def test_a_refusal_names_the_proxy_and_the_cause(nursery: trio.Nursery, scheme: str, status: int,
-                                                       credentials: str, message: str) -> None:
+@pytest.mark.parametrize(
+    ("scheme", "status", "credentials", "message"),
+    [
+        ("https", 407, "", "requires authentication"),
+        ("https", 407, "u:sesame@", "rejected the user name or password"),
+        ("https", 403, "u:sesame@", "denies access to hook.test:443"),
+        ("https", 502, "", "cannot reach hook.test:443"),
+        ("https", 410, "", "did not open a tunnel"),
+        ("http", 407, "u:sesame@", "rejected the user name or password"),
+        ("https", 401, "u:sesame@", "rejected the user name or password"),
+        ("https", 500, "", "cannot reach"),
+        ("http", 403, "u:sesame@", "proxy allows this host"),
+        ("http", 502, "", "proxy can reach"),
+    ],
+)
+async def test_a_refusal_names_the_proxy_and_the_cause(
+    nursery: trio.Nursery, scheme: str, status: int, credentials: str, message: str
+) -> None:
     address, _ = await proxy(nursery, refusal=f"{status} No\r\nRetry-After: 9")
     with pytest.raises(Failed, match=f"the proxy {address} .*answered {status}.*{message}") as failure:
         await do("webhook", job(), url=f"{scheme}://hook.test/", proxy=f"http://{credentials}{address}")
@@ -121,8 +132,17 @@ async def test_a_refused_target_stays_refused_until_it_is_allowed(nursery: trio.
     assert len(got) == 1
 
 
-@pytest.mark.parametrize("value", ["u:sesame@h:3128", "https://u:sesame@h:3128", "http://u:sesame@h", "http://u:sesame",
-                                   "http://u:sesame@h:3128/path", "http://{{user}}:3128"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "u:sesame@h:3128",
+        "https://u:sesame@h:3128",
+        "http://u:sesame@h",
+        "http://u:sesame",
+        "http://u:sesame@h:3128/path",
+        "http://{{user}}:3128",
+    ],
+)
 def test_an_invalid_proxy_is_refused_without_being_repeated(value: str) -> None:
     with pytest.raises(ValueError, match="proxy must be") as error:
         checked("webhook", url="https://h/", proxy=value)
@@ -153,10 +173,19 @@ async def test_a_page_of_the_proxy_is_never_taken_for_a_scanners_answer(nursery:
     assert heads[0][0] == "CONNECT scanner.test:80 HTTP/1.1"
 
 
-@pytest.mark.parametrize(("host", "entry", "is_direct"), [
-    ("inside.test", "test", True), ("inside.test", "*.Test.", True), ("inside.test", ".inside.test", True),
-    ("inside.test", "side.test", False), ("inside.test", "127.0.0.0/8", True), ("127.0.0.1", "127.0.0.1", True),
-    ("127.0.0.1", "::/0", False), ("outside.test", "0.0.0.0/0", False)])
+@pytest.mark.parametrize(
+    ("host", "entry", "is_direct"),
+    [
+        ("inside.test", "test", True),
+        ("inside.test", "*.Test.", True),
+        ("inside.test", ".inside.test", True),
+        ("inside.test", "side.test", False),
+        ("inside.test", "127.0.0.0/8", True),
+        ("127.0.0.1", "127.0.0.1", True),
+        ("127.0.0.1", "::/0", False),
+        ("outside.test", "0.0.0.0/0", False),
+    ],
+)
 async def test_only_listed_names_and_networks_bypass_the_proxy(host: str, entry: str, is_direct: bool) -> None:
     route = await proxies.route(None, host_with(proxy_bypass=(entry,)), host, 22)
     assert (not route.proxy) == is_direct
@@ -171,13 +200,22 @@ async def test_the_hosts_proxy_does_not_widen_the_allowed_addresses(bypass: tupl
 
 async def test_an_allowed_loopback_address_never_means_that_of_another_host() -> None:
     assert await proxies.route(job().machine, host_with("http://192.0.2.7:3128"), "127.0.0.1", 22) == (
-        ["127.0.0.1"], "")
+        ["127.0.0.1"],
+        "",
+    )
 
 
-@pytest.mark.parametrize(("lines", "message"), [
-    ('proxy = "http://u:sesame@h:1"', "contains a password"), ('proxy = "u:sesame@h:1"', "must be http://HOST:PORT"),
-    ('proxy = "socks5://u@h:1"', "belong together"), ('proxy_bypass = ["h:22"]', "omit any scheme or port"),
-    ('proxy_bypass = "h"', "must be a list"), ('proxy_password_file = "p"', "an absolute path")])
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        ('proxy = "http://u:sesame@h:1"', "contains a password"),
+        ('proxy = "u:sesame@h:1"', "must be http://HOST:PORT"),
+        ('proxy = "socks5://u@h:1"', "belong together"),
+        ('proxy_bypass = ["h:22"]', "omit any scheme or port"),
+        ('proxy_bypass = "h"', "must be a list"),
+        ('proxy_password_file = "p"', "an absolute path"),
+    ],
+)
 def test_invalid_settings_are_refused_without_repeating_a_password(lines: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message) as error:
         parse(f'name = "a"\nadvertise = "a"\n{lines}', "raftmft.toml")

@@ -54,9 +54,11 @@ def made_by_openssl(directory: Path) -> Case:
     """Its CA certificate has no key usage extension."""
     key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     (directory / "names").write_text(f"subjectAltName=IP:{HOST}")
-    for command in (f"req -x509 {key} -subj /CN=CA -keyout ca.key -out ca.pem",
-                    f"req {key} -subj /CN=server -keyout server.key -out server.csr",
-                    "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -extfile names -out server.pem"):
+    for command in (
+        f"req -x509 {key} -subj /CN=CA -keyout ca.key -out ca.pem",
+        f"req {key} -subj /CN=server -keyout server.key -out server.csr",
+        "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -extfile names -out server.pem",
+    ):
         subprocess.run(["openssl", *command.split()], cwd=directory, check=True, capture_output=True)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(directory / "server.pem", directory / "server.key")
@@ -76,8 +78,12 @@ def cases(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Case]:
         "root": issued(root, intermediate),
         "wrong name": issued(intermediate, intermediate, "other.example"),
         "pinned, wrong name": Case(misnamed.cert_chain_pems[0].bytes().decode(), pinned),
-        "expired": issued(intermediate, intermediate, not_before=datetime(2020, 1, 1, tzinfo=UTC),
-                          not_after=datetime(2021, 1, 1, tzinfo=UTC)),
+        "expired": issued(
+            intermediate,
+            intermediate,
+            not_before=datetime(2020, 1, 1, tzinfo=UTC),
+            not_after=datetime(2021, 1, 1, tzinfo=UTC),
+        ),
         "unknown CA": issued(root, trustme.CA()),
         "sibling CA": issued(intermediate, root.create_child_ca()),
     }
@@ -86,6 +92,7 @@ def cases(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Case]:
 @contextmanager
 def serving(context: ssl.SSLContext) -> Iterator[int]:
     """Yields the port of an HTTPS server that ends each answer by closing the connection, without close_notify."""
+
     def serve() -> None:
         while True:
             try:
@@ -153,7 +160,10 @@ def connect(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
         "ldap": lambda ca, port: fetch(ldap._context(directories._certificates(text(ca))), port),
         "syslog": lambda ca, port: fetch(syslog.tls_context(text(ca), b""), port),
         "cli": lambda ca, port: fetch(client._tls(str(ca)), port),
-        "kubernetes": kubernetes, "oidc": oidc, "traces": collector}
+        "kubernetes": kubernetes,
+        "oidc": oidc,
+        "traces": collector,
+    }
     return clients[request.param]
 
 
@@ -169,19 +179,26 @@ def test_a_valid_certificate_is_accepted(connect: Connect, cases: dict[str, Case
 
 
 def test_an_invalid_certificate_is_refused(connect: Connect, cases: dict[str, Case], tmp_path: Path) -> None:
-    for name, reason in (("wrong name", "mismatch"), ("pinned, wrong name", "mismatch"), ("expired", "has expired"),
-                         ("unknown CA", "local issuer"), ("sibling CA", "local issuer")):
+    for name, reason in (
+        ("wrong name", "mismatch"),
+        ("pinned, wrong name", "mismatch"),
+        ("expired", "has expired"),
+        ("unknown CA", "local issuer"),
+        ("sibling CA", "local issuer"),
+    ):
         with pytest.raises((OSError, RaftmftError, Rejected), match=reason):
             attempt(connect, cases[name].ca.encode(), cases[name].server, tmp_path)
 
 
 def test_a_ca_file_is_accepted_as_people_save_it(connect: Connect, cases: dict[str, Case], tmp_path: Path) -> None:
     (ca, server), other = cases["root"], cases["openssl"].ca
-    for saved in (f"# Zürich – Büro\n{ca}Ende ✓".replace("\n", "\r\n").encode("utf-8-sig"),
-                  f"# Zürich\n{ca}".encode("cp1252"),
-                  other.encode("utf-8-sig") + ca.encode("utf-8-sig"),
-                  (other.strip() + ca).encode(),
-                  f"ca: |\n{ca}".replace("\n", "\n    ").encode()):
+    for saved in (
+        f"# Zürich – Büro\n{ca}Ende ✓".replace("\n", "\r\n").encode("utf-8-sig"),
+        f"# Zürich\n{ca}".encode("cp1252"),
+        other.encode("utf-8-sig") + ca.encode("utf-8-sig"),
+        (other.strip() + ca).encode(),
+        f"ca: |\n{ca}".replace("\n", "\n    ").encode(),
+    ):
         assert attempt(connect, saved, server, tmp_path), saved
 
 
@@ -190,8 +207,10 @@ def test_a_certificate_that_is_commented_out_is_not_trusted(cases: dict[str, Cas
         fetch(allowed_addresses.tls_context(f"{cases['openssl'].ca}# {cases['root'].ca}"), port)
 
 
-@pytest.mark.parametrize("ca", [" ", "Zürich", *(f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"
-                                                 for body in ("AAAA", "A"))])
+@pytest.mark.parametrize(
+    "ca",
+    [" ", "Zürich", *(f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n" for body in ("AAAA", "A"))],
+)
 def test_a_text_without_a_certificate_does_not_fall_back_to_the_system(ca: str) -> None:
     with pytest.raises(ValueError, match="no certificate"):
         allowed_addresses.tls_context(ca)
@@ -222,8 +241,12 @@ def test_a_client_certificate_is_loaded_by_a_python_without_memfd_create(monkeyp
 
 def test_only_syslog_requires_close_notify(cases: dict[str, Case]) -> None:
     def read_all(context: ssl.SSLContext) -> bytes:
-        with serving(server) as port, context.wrap_socket(socket.create_connection((HOST, port)), server_hostname=HOST,
-                                                          suppress_ragged_eofs=False) as stream:
+        with (
+            serving(server) as port,
+            context.wrap_socket(
+                socket.create_connection((HOST, port)), server_hostname=HOST, suppress_ragged_eofs=False
+            ) as stream,
+        ):
             stream.sendall(b"GET / HTTP/1.0\r\n\r\n")
             return b"".join(iter(stream.recv, b""))
 

@@ -133,8 +133,11 @@ def test_only_one_process_can_lock_the_directory(tmp_path: Path) -> None:
     data_dir.lock()
     data_dir.pid_file.write_text("4711")
     again = subprocess.run(
-        [sys.executable, "-c",
-         f"from raftmft.node.host.datadir import DataDir; DataDir({str(data_dir.path)!r}).lock()"],
+        [
+            sys.executable,
+            "-c",
+            f"from raftmft.node.host.datadir import DataDir; DataDir({str(data_dir.path)!r}).lock()",
+        ],
         capture_output=True,
         text=True,
     )

@@ -41,16 +41,32 @@ def add(host: Host, addresses: str) -> None:
 
 
 def in_container(data_dir: Path | None = None, **variables: str) -> tuple[str, str]:
-    settings = environment.read({"RAFTMFT_PEERS": "members.test", "RAFTMFT_JOIN_SECRET": "s" * 32, **variables,
-                                 "RAFTMFT_SET_NAME": "files-0", "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0"},
-                                data_dir).settings
+    settings = environment.read(
+        {
+            "RAFTMFT_PEERS": "members.test",
+            "RAFTMFT_JOIN_SECRET": "s" * 32,
+            **variables,
+            "RAFTMFT_SET_NAME": "files-0",
+            "RAFTMFT_SET_ADMIN_LISTEN": "0.0.0.0",
+        },
+        data_dir,
+    ).settings
     return settings.listen, settings.admin_listen
 
 
-@pytest.mark.parametrize(("addresses", "listen"), [
-    ("2001:db8::1/64", "::"), ("2001:db8::1/64 169.254.172.2/22", "::"), ("2001:db8::1/64 192.0.0.4", "::"),
-    ("192.0.2.1/24", "0.0.0.0"), ("2001:db8::1/64 192.0.2.1", "0.0.0.0"), ("2001:db8::1/64 192.0.2.0/31", "0.0.0.0"),
-    ("2001:db8::1/64 169.254.172.2/22 192.0.2.1/24", "0.0.0.0"), ("", "0.0.0.0")])
+@pytest.mark.parametrize(
+    ("addresses", "listen"),
+    [
+        ("2001:db8::1/64", "::"),
+        ("2001:db8::1/64 169.254.172.2/22", "::"),
+        ("2001:db8::1/64 192.0.0.4", "::"),
+        ("192.0.2.1/24", "0.0.0.0"),
+        ("2001:db8::1/64 192.0.2.1", "0.0.0.0"),
+        ("2001:db8::1/64 192.0.2.0/31", "0.0.0.0"),
+        ("2001:db8::1/64 169.254.172.2/22 192.0.2.1/24", "0.0.0.0"),
+        ("", "0.0.0.0"),
+    ],
+)
 def test_ipv6_is_chosen_only_where_ipv4_cannot_be_dialed(host: Host, addresses: str, listen: str) -> None:
     add(host, addresses)
     assert families.default_listen() == listen and in_container() == (listen, listen)
@@ -99,8 +115,9 @@ def test_a_member_in_a_container_stays_on_ipv4_while_that_address_is_missing(hos
 @pytest.mark.parametrize(("bridge", "listen"), [("docker0", "::"), ("br-0123456789ab", "::"), ("br0", "0.0.0.0")])
 def test_a_bridge_for_containers_does_not_count_as_ipv4(host: Host, bridge: str, listen: str) -> None:
     add(host, "2001:db8::1/64")
-    host.ip("link add virbr0 type bridge", f"link add {bridge} up type bridge",
-            f"address add 198.51.100.1/24 dev {bridge}")
+    host.ip(
+        "link add virbr0 type bridge", f"link add {bridge} up type bridge", f"address add 198.51.100.1/24 dev {bridge}"
+    )
     assert families.default_listen() == listen
     add(host, "192.0.2.1/24")
     assert families.default_listen() == "0.0.0.0"

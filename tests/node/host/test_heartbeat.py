@@ -62,15 +62,23 @@ def await_heartbeats(systemd: socket.socket) -> None:
     systemd.setblocking(False)
 
 
-@pytest.mark.parametrize(("hang", "code"), [
-    ("os.kill(os.getpid(), signal.SIGSTOP); signal.pause()", -signal.SIGUSR2),  # another thread may get the signal
-    ("ctypes.PyDLL(None).pause()", -signal.SIGUSR2),  # keeps the interpreter lock
-    ("with HEARTBEAT.from_event_loop(True): signal.pause()", -signal.SIGUSR2),
-    ("signal.signal(signal.SIGUSR2, signal.SIG_IGN); HEARTBEAT.stop(); signal.pause()", -signal.SIGKILL),
-])
+@pytest.mark.parametrize(
+    ("hang", "code"),
+    [
+        ("os.kill(os.getpid(), signal.SIGSTOP); signal.pause()", -signal.SIGUSR2),  # another thread may get the signal
+        ("ctypes.PyDLL(None).pause()", -signal.SIGUSR2),  # keeps the interpreter lock
+        ("with HEARTBEAT.from_event_loop(True): signal.pause()", -signal.SIGUSR2),
+        ("signal.signal(signal.SIGUSR2, signal.SIG_IGN); HEARTBEAT.stop(); signal.pause()", -signal.SIGKILL),
+    ],
+)
 def test_the_watchdog_ends_a_hung_process(hang: str, code: int) -> None:
-    done = subprocess.run([sys.executable, "-c", HUNG_NODE.format(hang)], capture_output=True, text=True, timeout=120,
-                          env=os.environ | {heartbeat.LIMIT_VARIABLE: "1"})
+    done = subprocess.run(
+        [sys.executable, "-c", HUNG_NODE.format(hang)],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env=os.environ | {heartbeat.LIMIT_VARIABLE: "1"},
+    )
     assert done.returncode == code
     assert "is hung: it has not responded for 1 s" in done.stderr
     assert code == -signal.SIGKILL or "in hang_here" in done.stderr
@@ -122,7 +130,8 @@ async def test_the_heartbeat_needs_the_event_loop_only_while_the_components_run(
 
 
 def test_a_watchdog_process_gets_the_heartbeat_and_is_replaced_if_it_ends(
-        systemd: socket.socket, monkeypatch: pytest.MonkeyPatch) -> None:
+    systemd: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("WATCHDOG_USEC")
     monkeypatch.delenv(heartbeat.LIMIT_VARIABLE, raising=False)
     # The stand-in exits after one byte, with that byte's count as its exit code.
@@ -139,8 +148,9 @@ def test_a_watchdog_process_gets_the_heartbeat_and_is_replaced_if_it_ends(
         beating.suspend(0)
 
 
-def test_the_watchdog_of_another_process_gets_no_heartbeat(systemd: socket.socket,
-                                                           monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_watchdog_of_another_process_gets_no_heartbeat(
+    systemd: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("WATCHDOG_PID", str(os.getppid()))
     monkeypatch.setenv(heartbeat.LIMIT_VARIABLE, "0")
     threads = set(threading.enumerate())

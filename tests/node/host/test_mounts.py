@@ -14,8 +14,10 @@ DISK, CONTAINER = "8:1 / / ext4", "0:50 / / overlay"
 @pytest.fixture
 def judge(tmp_path, monkeypatch):
     def why_temporary(directory, table, fstab=""):
-        for name, text in (("MOUNTINFO", "".join("1 1 {} {} {} rw - {} source rw\n".format(*line.split())
-                                                 for line in table)), ("FSTAB", fstab)):
+        for name, text in (
+            ("MOUNTINFO", "".join("1 1 {} {} {} rw - {} source rw\n".format(*line.split()) for line in table)),
+            ("FSTAB", fstab),
+        ):
             (tmp_path / name).write_text(text)
             monkeypatch.setattr(mounts, name, tmp_path / name)
         return mounts.why_temporary(directory)
@@ -23,23 +25,31 @@ def judge(tmp_path, monkeypatch):
     return why_temporary
 
 
-@pytest.mark.parametrize("directory, table, words", [
-    ("/srv/b", [DISK], ""),
-    ("/tmpfiles/b", [DISK], ""),
-    ("/srv/../tmp/b", [DISK], "below /tmp"),
-    ("/var/tmp/b", [DISK, "8:2 / /var xfs"], "below /var/tmp"),
-    ("/tmp/b", [], "below /tmp"),
-    ("/srv/a b/c", [DISK, r"0:9 / /srv/a\040b ramfs"], "in memory (ramfs)"),
-    ("/run/b", [DISK, "0:9 / /run tmpfs"], "in memory (tmpfs)"),
-    ("/run/media/disk/b", [DISK, "0:9 / /run tmpfs", "8:3 / /run/media/disk ext4"], ""),
-    ("/tmp/b", [DISK, "8:1 /tmp/systemd-private-1-raftmft.service-x/tmp /tmp ext4"], "PrivateTmp"),
-    ("/backup", [CONTAINER], "deleted with the container"),
-    ("/backup", [CONTAINER, "8:1 /var/lib/docker/volumes/b/_data /backup ext4"], ""),
-    ("/backup", [CONTAINER, "8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/b /backup ext4"], "emptyDir"),
-    ("/mnt/nas/b", [DISK], "probably not mounted"),
-    ("/mnt/nas/b", [DISK, "8:1 /mnt/nas /mnt/nas ext4"], "probably not mounted"),
-    ("/mnt/nas/b", [DISK, "8:1 /mnt/nas /mnt/nas ext4", "0:60 / /mnt/nas nfs4"], ""),
-    ("/mnt/nas/b", [DISK, "0:60 / /mnt/nas autofs"], "")])
+@pytest.mark.parametrize(
+    "directory, table, words",
+    [
+        ("/srv/b", [DISK], ""),
+        ("/tmpfiles/b", [DISK], ""),
+        ("/srv/../tmp/b", [DISK], "below /tmp"),
+        ("/var/tmp/b", [DISK, "8:2 / /var xfs"], "below /var/tmp"),
+        ("/tmp/b", [], "below /tmp"),
+        ("/srv/a b/c", [DISK, r"0:9 / /srv/a\040b ramfs"], "in memory (ramfs)"),
+        ("/run/b", [DISK, "0:9 / /run tmpfs"], "in memory (tmpfs)"),
+        ("/run/media/disk/b", [DISK, "0:9 / /run tmpfs", "8:3 / /run/media/disk ext4"], ""),
+        ("/tmp/b", [DISK, "8:1 /tmp/systemd-private-1-raftmft.service-x/tmp /tmp ext4"], "PrivateTmp"),
+        ("/backup", [CONTAINER], "deleted with the container"),
+        ("/backup", [CONTAINER, "8:1 /var/lib/docker/volumes/b/_data /backup ext4"], ""),
+        (
+            "/backup",
+            [CONTAINER, "8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/b /backup ext4"],
+            "emptyDir",
+        ),
+        ("/mnt/nas/b", [DISK], "probably not mounted"),
+        ("/mnt/nas/b", [DISK, "8:1 /mnt/nas /mnt/nas ext4"], "probably not mounted"),
+        ("/mnt/nas/b", [DISK, "8:1 /mnt/nas /mnt/nas ext4", "0:60 / /mnt/nas nfs4"], ""),
+        ("/mnt/nas/b", [DISK, "0:60 / /mnt/nas autofs"], ""),
+    ],
+)
 def test_the_mounts_decide_whether_a_directory_is_temporary(judge, directory, table, words):
     reason = judge(directory, table)
     assert words in reason and bool(reason) == bool(words)

@@ -13,9 +13,12 @@ from raftmft.node.host.systemd import notify_systemd
 
 
 async def test_a_notification_reaches_path_and_abstract_sockets(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for address, path in ((str(tmp_path / "notify"), str(tmp_path / "notify")),
-                          (f"\0{tmp_path}/notify", f"@{tmp_path}/notify")):
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for address, path in (
+        (str(tmp_path / "notify"), str(tmp_path / "notify")),
+        (f"\0{tmp_path}/notify", f"@{tmp_path}/notify"),
+    ):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
             systemd.bind(address)
             monkeypatch.setenv("NOTIFY_SOCKET", path)
@@ -25,7 +28,8 @@ async def test_a_notification_reaches_path_and_abstract_sockets(
 
 @pytest.mark.parametrize("kind", ["missing", "full", "no socket", "too long", "a stream"])
 async def test_an_unusable_notification_socket_logs_one_warning(
-        kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     path = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM if kind == "a stream" else socket.SOCK_DGRAM) as systemd:
         if kind in ("full", "a stream"):

@@ -39,10 +39,23 @@ class Member:
         self.machine, self.files, self.ahead_days = world.state.machine, world.files[name], 0
         self.me = LocalIdentity.load(name, CLUSTER, self.files, nobody_else)
         self.authority = world.view(name, self.clock_ms)
-        self.renewal = Renewal(CLUSTER, name, self.files, world.state, world.epoch, self.authority, [self.me.reload],
-                               now_ms)
-        duty = Rollover(name, world.state, world.epoch, self.authority, self.renewal, lambda: KEY, lambda: True,
-                        lambda: None, self.clock_ms, self.clock_ms, stagger_s=0, key_wait_s=0)
+        self.renewal = Renewal(
+            CLUSTER, name, self.files, world.state, world.epoch, self.authority, [self.me.reload], now_ms
+        )
+        duty = Rollover(
+            name,
+            world.state,
+            world.epoch,
+            self.authority,
+            self.renewal,
+            lambda: KEY,
+            lambda: True,
+            lambda: None,
+            self.clock_ms,
+            self.clock_ms,
+            stagger_s=0,
+            key_wait_s=0,
+        )
         self.step, self.rotate = duty.step, duty.rotate
 
     def clock_ms(self) -> int:
@@ -52,8 +65,9 @@ class Member:
         return "".join(entry.text for entry in authority_attention(self.machine, self.authority, self.clock_ms()))
 
 
-async def cluster(folder: Path, days_left: int = 3000, level: int = RELEASE_0_4,
-                  age_of_b: timedelta = timedelta()) -> tuple[World, Member, Member]:
+async def cluster(
+    folder: Path, days_left: int = 3000, level: int = RELEASE_0_4, age_of_b: timedelta = timedelta()
+) -> tuple[World, Member, Member]:
     world = World(folder, age_of_b, timedelta(days=certs.AUTHORITY_DAYS - 1 - days_left))
     await world.make()
     for member in "ab":
@@ -96,7 +110,8 @@ async def test_an_offline_member_connects_after_many_rotations_and_the_old_ca_is
 
 @pytest.mark.parametrize("steps", range(7))
 async def test_a_rotation_is_completed_after_a_crash_at_any_step(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
+) -> None:
     world, a, b = await cluster(tmp_path, days_left=300)
     allowed = iter(range(steps))
 
@@ -105,6 +120,7 @@ async def test_a_rotation_is_completed_after_a_crash_at_any_step(
             if next(allowed, None) is None:
                 raise OSError("crash")
             return action(*given, **more)
+
         return act
 
     with monkeypatch.context() as patch, pytest.raises(OSError, match="crash"):
@@ -137,7 +153,8 @@ async def test_clients_see_the_old_ca_until_a_day_before_it_expires_whatever_a_c
 
 
 async def test_a_ca_that_is_not_valid_yet_is_reported_and_can_be_replaced(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with monkeypatch.context() as patch:
         # Version 0.4.0 backdates a CA by only a day.
         patch.setattr(certs, "_authority_period", lambda now: (now - certs.BACKDATED, certs.AUTHORITY_DAYS))
@@ -200,8 +217,13 @@ async def test_a_certificate_that_expired_during_a_rotation_is_renewed_without_s
     await a.step()
     assert connects(b, a)
     old, key, at = world.issued["b"], certs.public_key_of(certs.make_key()), now_ms()
-    answer = await world.admitting().renew(asdict(joining.RenewRequest(
-        "b", old.certificate, key, at, certs.sign(old.key, joining.statement(CLUSTER, "b", key, at)))))
+    answer = await world.admitting().renew(
+        asdict(
+            joining.RenewRequest(
+                "b", old.certificate, key, at, certs.sign(old.key, joining.statement(CLUSTER, "b", key, at))
+            )
+        )
+    )
     assert answer.cluster_key == answer.sealed_ca_key == answer.sealed_host_key == b""
     assert certs.fingerprint_of_pem(answer.certificate) in world.listed()
 
@@ -212,8 +234,13 @@ def test_a_token_of_the_new_ca_does_not_accept_a_certificate_of_the_old_one() ->
     content = authority_file.encode([new.certificate], [old.certificate], [cross, old.certificate])
     greeting = joining.Greeting(joining.VERSION, CLUSTER, content, now_ms(), b"")
     with pytest.raises(ConfigError, match="rotated"):
-        check_member(JoinToken(CLUSTER, new.fingerprint, b"", 0, ()), greeting,
-                     certs.der_of_pem(certs.issue_member(old, "b").certificate), "b", now_ms())
+        check_member(
+            JoinToken(CLUSTER, new.fingerprint, b"", 0, ()),
+            greeting,
+            certs.der_of_pem(certs.issue_member(old, "b").certificate),
+            "b",
+            now_ms(),
+        )
 
 
 async def test_nothing_is_issued_while_the_state_is_older_than_the_file(tmp_path: Path) -> None:

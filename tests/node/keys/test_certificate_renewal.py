@@ -31,8 +31,9 @@ async def test_a_certificate_that_is_due_is_renewed_and_the_old_one_retired(tmp_
         nursery.cancel_scope.cancel()
     used = certs.load_member(world.files["b"])
     assert world.listed() == {used.fingerprint} and certs.expires_at(used.certificate) > NOW + timedelta(days=89)
-    assert objection(CLUSTER, "b", certs.der_of_pem(used.certificate), chain_of(used.certificate),
-                     {old: True}.get) == "", "the old one vouches for it to who was away"
+    assert (
+        objection(CLUSTER, "b", certs.der_of_pem(used.certificate), chain_of(used.certificate), {old: True}.get) == ""
+    ), "the old one vouches for it to who was away"
 
 
 async def test_a_certificate_that_is_not_due_stays_and_its_expiry_is_reported(tmp_path: Path) -> None:
@@ -81,8 +82,15 @@ async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_
     said = joining.statement(CLUSTER, name, public_key, at)
     before = world.state.machine.certificates.listed()
     with pytest.raises(RaftmftError, match="not signed|revoked or retired"):
-        await admitting.renew({"member": name, "certificate": old.certificate, "public_key": public_key, "clock_ms": at,
-                               "signature": certs.sign(old.key, said)})
+        await admitting.renew(
+            {
+                "member": name,
+                "certificate": old.certificate,
+                "public_key": public_key,
+                "clock_ms": at,
+                "signature": certs.sign(old.key, said),
+            }
+        )
     assert world.state.machine.certificates.listed() == before
 
 
@@ -92,6 +100,7 @@ async def test_a_periodic_check_during_a_renewal_does_not_retire_the_new_certifi
     await world.make()
     renewal, commit = world.renewal(), world.epoch.value
     async with trio.open_nursery() as nursery:
+
         async def look_after_the_commit(command: c.Command) -> dict[str, Any]:
             world.epoch.value = commit
             value = await commit(command)

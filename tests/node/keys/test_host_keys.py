@@ -31,9 +31,17 @@ PASSPHRASE = "open sesame"
 
 
 # --- files -----------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("options", [
-    ["-t", "ed25519"], ["-t", "ecdsa", "-b", "384"], ["-t", "rsa", "-b", "2048"],
-    ["-t", "rsa", "-b", "2048", "-m", "PEM"], ["-t", "ecdsa", "-m", "PKCS8"]], ids=" ".join)
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["-t", "ed25519"],
+        ["-t", "ecdsa", "-b", "384"],
+        ["-t", "rsa", "-b", "2048"],
+        ["-t", "rsa", "-b", "2048", "-m", "PEM"],
+        ["-t", "ecdsa", "-m", "PKCS8"],
+    ],
+    ids=" ".join,
+)
 @pytest.mark.parametrize("passphrase", ["", PASSPHRASE], ids=["open", "encrypted"])
 def test_keys_generated_by_ssh_keygen_are_read(tmp_path: Path, options: list[str], passphrase: str) -> None:
     path = tmp_path / "key"
@@ -47,8 +55,11 @@ def test_keys_generated_by_ssh_keygen_are_read(tmp_path: Path, options: list[str
             read_ssh_key(path.read_bytes(), wrong[0])
 
 
-@pytest.mark.parametrize(("options", "told"), [
-    (["-t", "rsa", "-b", "1024"], "2048"), (["-t", "dsa"], "Ed25519, ECDSA or RSA")], ids=["short", "dsa"])
+@pytest.mark.parametrize(
+    ("options", "told"),
+    [(["-t", "rsa", "-b", "1024"], "2048"), (["-t", "dsa"], "Ed25519, ECDSA or RSA")],
+    ids=["short", "dsa"],
+)
 def test_weak_and_malformed_host_keys_are_refused(tmp_path: Path, options: list[str], told: str) -> None:
     path = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", *options, "-N", "", "-f", path], check=True)
@@ -62,8 +73,12 @@ def test_weak_and_malformed_host_keys_are_refused(tmp_path: Path, options: list[
 def test_several_keys_are_joined_into_one_value_and_split_again() -> None:
     keys = [make_ssh_key(kind) for kind in ("ssh-ed25519", "ecdsa-sha2-nistp521", "ssh-ed25519")]
     assert list(split_keys(join_keys(data for data, _ in keys)).items()) == [(line, data) for data, line in keys]
-    for wrong in (b"", keys[0][0][1:], keys[0][0] + b"x", b"-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n"
-                  b"-----END OPENSSH PRIVATE KEY-----\n"):
+    for wrong in (
+        b"",
+        keys[0][0][1:],
+        keys[0][0] + b"x",
+        b"-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n-----END OPENSSH PRIVATE KEY-----\n",
+    ):
         with pytest.raises(ValueError, match="SSH private key"):
             split_keys(wrong)
 
@@ -76,8 +91,9 @@ class Cluster(World):
         super().__init__(folder)
         private, line = make_ssh_key()
         self.machine._db.execute("UPDATE host_keys SET line = ?", (line,))
-        self.machine._db.execute("UPDATE settings SET value = ? WHERE key = 'sealed_host_key'",
-                                 (seal(CLUSTER_KEY, HOST_KEY, private),))
+        self.machine._db.execute(
+            "UPDATE settings SET value = ? WHERE key = 'sealed_host_key'", (seal(CLUSTER_KEY, HOST_KEY, private),)
+        )
         self.first, self.role, self.now_ms, self.meanwhile = line, "leader", 0, list[str]()
         driver = SimpleNamespace(status=lambda: SimpleNamespace(role=self.role))
         self.keys = HostKeys(self.state, self, self, driver, lambda: self.now_ms)  # type: ignore[arg-type]
@@ -134,15 +150,20 @@ async def test_two_changes_at_once_lose_no_key(cluster: Cluster) -> None:
     cluster.meanwhile = ["ecdsa-sha2-nistp384"]
     await cluster.keys.change(ADD, [make_ssh_key("ecdsa-sha2-nistp256")])
     assert {line.split()[0] for line in cluster.host_keys()} == {
-        "ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384"}
+        "ssh-ed25519",
+        "ecdsa-sha2-nistp256",
+        "ecdsa-sha2-nistp384",
+    }
 
 
 async def test_the_leader_records_all_initial_host_keys_in_the_state(cluster: Cluster, autojump_clock: Any) -> None:
     """The first entry names one key; those sealed beside it are in use and shown from the start."""
     keys = make_host_keys()
     cluster.machine._db.execute("UPDATE host_keys SET line = ?", (keys[0][1],))
-    cluster.machine._db.execute("UPDATE settings SET value = ? WHERE key = 'sealed_host_key'",
-                                (seal(CLUSTER_KEY, HOST_KEY, join_keys(private for private, _ in keys)),))
+    cluster.machine._db.execute(
+        "UPDATE settings SET value = ? WHERE key = 'sealed_host_key'",
+        (seal(CLUSTER_KEY, HOST_KEY, join_keys(private for private, _ in keys)),),
+    )
     lines, listed = [line for _, line in keys], cluster.machine.host_keys.list
     assert [key.line for key in cluster.keys.list()] == lines and len(listed()) == 1
     ssh = WorkerSettings(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
@@ -193,7 +214,8 @@ class Worker:
 
 
 async def test_every_worker_receives_each_change_of_host_keys_and_algorithms(
-        cluster: Cluster, autojump_clock: Any) -> None:
+    cluster: Cluster, autojump_clock: Any
+) -> None:
     steady, late = Worker(), Worker(trouble=3)
     workers = SimpleNamespace(live={1: steady, 2: late})
     missing = False

@@ -22,8 +22,17 @@ class Member:
 
     def start(self):
         self.retired = RetiredKeys(self.path, lambda: self.settings.key, self.save)
-        self.keys = ClusterKeys(self.ring, self.retired, Mock(), Mock(machine=self), Mock(connected=list), (),
-                                leads=bool, voters=list, execute=None)
+        self.keys = ClusterKeys(
+            self.ring,
+            self.retired,
+            Mock(),
+            Mock(machine=self),
+            Mock(connected=list),
+            (),
+            leads=bool,
+            voters=list,
+            execute=None,
+        )
 
     def rotate(self, key):
         base, self.settings.key = self.settings.key, name_of(key)

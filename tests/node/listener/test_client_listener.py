@@ -51,8 +51,9 @@ class FakeWorkers:
 LOOPBACK = parse_network("127.0.0.0/8")
 
 
-def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, *,
-         timings: Any = None, **rules: Any) -> ClientListener:
+def make(
+    workers: Any, choose: Any = lambda _: "me", relay: Any = None, *, timings: Any = None, **rules: Any
+) -> ClientListener:
     return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, **timings or {})
 
 
@@ -176,7 +177,8 @@ async def test_the_login_timeout_applies_while_a_relay_is_being_established() ->
 
 @pytest.mark.parametrize(("left_s", "counts_s"), [(12.0, 12.0), (99.0, 30.0), (0.0, 0.0)])
 async def test_a_relayed_client_has_its_remaining_time_but_never_more_than_the_limit(
-        left_s: float, counts_s: float) -> None:
+    left_s: float, counts_s: float
+) -> None:
     workers = FakeWorkers()
     with socket.create_server(("127.0.0.1", 0)) as listening:
         near = socket.create_connection(listening.getsockname())
@@ -269,6 +271,7 @@ async def test_without_a_socket_filter_a_closing_port_serves_late_clients(nurser
 # --- PROXY protocol ----------------------------------------------------------------------------------------------
 def saying(data: bytes, then: bytes = b"SSH-2.0-client\r\n") -> Callable[[trio.SocketStream], Any]:
     """Sends, byte by byte for `data`, and gives all that is answered."""
+
     async def talk(stream: trio.SocketStream) -> bytes:
         answer = b""
         try:
@@ -284,18 +287,28 @@ def saying(data: bytes, then: bytes = b"SSH-2.0-client\r\n") -> Callable[[trio.S
     return talk
 
 
-V2 = V2_SIGNATURE + struct.pack(">BBH", 0x21, 0x11, 12) + bytes([203, 0, 113, 9, 10, 0, 0, 1]) + struct.pack(
-    ">HH", 4711, 22)
+V2 = (
+    V2_SIGNATURE
+    + struct.pack(">BBH", 0x21, 0x11, 12)
+    + bytes([203, 0, 113, 9, 10, 0, 0, 1])
+    + struct.pack(">HH", 4711, 22)
+)
 V2_LOCAL = V2_SIGNATURE + struct.pack(">BBH", 0x20, 0, 0)
 
 
-@pytest.mark.parametrize(("header", "client"), [
-    (b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n", "203.0.113.9:4711"), (V2, "203.0.113.9:4711"),
-    (b"PROXY TCP6 2001:db8::9 2001:db8::1 4711 22\r\n", "[2001:db8::9]:4711"),
-    (V2_LOCAL, None), (b"PROXY UNKNOWN\r\n", None),
-])
+@pytest.mark.parametrize(
+    ("header", "client"),
+    [
+        (b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n", "203.0.113.9:4711"),
+        (V2, "203.0.113.9:4711"),
+        (b"PROXY TCP6 2001:db8::9 2001:db8::1 4711 22\r\n", "[2001:db8::9]:4711"),
+        (V2_LOCAL, None),
+        (b"PROXY UNKNOWN\r\n", None),
+    ],
+)
 async def test_the_proxy_header_of_a_trusted_balancer_sets_the_client_address(
-        header: bytes, client: str | None) -> None:
+    header: bytes, client: str | None
+) -> None:
     workers = FakeWorkers()
     door = make(workers, networks=(LOOPBACK,))
     await knock(door, saying(header))
@@ -437,9 +450,14 @@ async def test_thousands_of_refusals_log_at_most_two_lines(caplog: Any) -> None:
     assert caplog.records[0].fields == {"address": "203.0.113.9:0", "reason": "banned"}
 
 
-@pytest.mark.parametrize(("address", "text"), [
-    (("192.0.2.7", 5), "192.0.2.7:5"), (("2001:db8::1", 5), "[2001:db8::1]:5"),
-    (("::ffff:192.0.2.7", 5), "192.0.2.7:5"),
-    (("fe80::1%eth0", 5), "[fe80::1]:5")])
+@pytest.mark.parametrize(
+    ("address", "text"),
+    [
+        (("192.0.2.7", 5), "192.0.2.7:5"),
+        (("2001:db8::1", 5), "[2001:db8::1]:5"),
+        (("::ffff:192.0.2.7", 5), "192.0.2.7:5"),
+        (("fe80::1%eth0", 5), "[fe80::1]:5"),
+    ],
+)
 def test_addresses_are_formatted_canonically(address: tuple[str, int], text: str) -> None:
     assert format_address(address) == text

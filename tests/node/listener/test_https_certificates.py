@@ -82,8 +82,10 @@ def test_the_https_certificate_is_not_trusted_by_the_member_ca_or_other_clusters
 
 def test_the_clusters_certificate_gets_a_new_key_long_before_it_expires() -> None:
     authority, names, now = https_authority(CLUSTER), alternative_names(HOSTS), datetime.now(UTC)
-    issued = {day: issue_https(Template(authority, names, period_start(now + timedelta(days=day))))
-              for day in range(0, PERIOD.days + 1, 3)}
+    issued = {
+        day: issue_https(Template(authority, names, period_start(now + timedelta(days=day))))
+        for day in range(0, PERIOD.days + 1, 3)
+    }
     assert len({one.key for one in issued.values()}) == len(set(issued.values())) == 2
     for day, one in issued.items():
         assert certificates.expires_at(one.certificate) - now >= timedelta(days=day + 60)
@@ -102,9 +104,12 @@ def test_members_share_clients_only_if_names_and_root_are_the_same(tmp_path: Pat
     first, second = issue(root, "R1"), issue(root, "R2")
     usual = audience(issue(first, "a", "files.example"), first)
     assert usual == audience(issue(second, "b", "FILES.example"), root, second)
-    others = [audience(issue(first, "a", "files.example", "a.example"), first),
-              audience(issue(namesake, "a", "files.example")),
-              audience(issue(None, "a", "files.example")), audience(issue(None, "a", "files.example"))]
+    others = [
+        audience(issue(first, "a", "files.example", "a.example"), first),
+        audience(issue(namesake, "a", "files.example")),
+        audience(issue(None, "a", "files.example")),
+        audience(issue(None, "a", "files.example")),
+    ]
     assert len({usual, *others}) == 5
 
 
@@ -115,19 +120,24 @@ def test_unusable_files_leave_the_current_certificate_and_are_reported(tmp_path:
         (tmp_path / "site.crt").write_bytes(certificate)
         (tmp_path / "site.key").write_bytes(key)
         source.refresh(HOSTS, CLUSTER)
-        ports = SimpleNamespace(certificate=source.current, certificates=source, public_url=public_url,
-                                certificate_protocol="HTTPS")
+        ports = SimpleNamespace(
+            certificate=source.current, certificates=source, public_url=public_url, certificate_protocol="HTTPS"
+        )
         return {one.check: one.verdict for one in examine(ports)}
 
     assert findings(b"", b"") == {"HTTPS port": "warning", "HTTPS certificate": "ok"}
     assert not source.current.is_from_site
     good = issue(None, "a", "*.example.com")
     assert findings(good.certificate, good.key, "https://files.example.com:8443") == {
-        "HTTPS certificate": "ok", "HTTPS name": "ok"}
+        "HTTPS certificate": "ok",
+        "HTTPS name": "ok",
+    }
     assert findings(good.certificate, good.key, "https://a.b.example.com")["HTTPS name"] == "warning"
     kept, nameless = source.current, issue(None, "a")
-    for certificate, key, problem in ((good.certificate, make_key(), "does not match"),
-                                      (nameless.certificate, nameless.key, "no subject alternative name")):
+    for certificate, key, problem in (
+        (good.certificate, make_key(), "does not match"),
+        (nameless.certificate, nameless.key, "no subject alternative name"),
+    ):
         caplog.clear()
         for _ in range(2):
             assert findings(certificate, key)["HTTPS port"] == "warning"
@@ -165,16 +175,29 @@ def test_a_site_can_add_an_rsa_certificate(tmp_path: Path) -> None:
 def test_the_port_is_off_by_default_and_conflicts_are_refused() -> None:
     text = render(Settings("a", "a.example"))
     assert "https" not in text, "an older version must be able to read the file"
-    for line, problem in (("https_port = 2222", "https_port and sftp_port are both 2222"),
-                          ('https_key = "k"', "https_key is set without a certificate")):
+    for line, problem in (
+        ("https_port = 2222", "https_port and sftp_port are both 2222"),
+        ('https_key = "k"', "https_key is set without a certificate"),
+    ):
         with pytest.raises(ConfigError, match=problem):
             parse(text + line, "raftmft.toml")
 
 
 def test_the_public_url_is_an_origin() -> None:
-    assert [https_origin_of(text) for text in ("HTTPS://Files.Example:443/", "https://[2001:DB8::1]", "https://a:8443")
-            ] == ["https://files.example", "https://[2001:db8::1]", "https://a:8443"]
-    for text in ("files.example", "http://a", "https://", "https://a/b", "https://u@a", "https://a,b", "https://a:0",
-                 "https://a?b", "https://a\nb", "https://\u212a"):
+    assert [
+        https_origin_of(text) for text in ("HTTPS://Files.Example:443/", "https://[2001:DB8::1]", "https://a:8443")
+    ] == ["https://files.example", "https://[2001:db8::1]", "https://a:8443"]
+    for text in (
+        "files.example",
+        "http://a",
+        "https://",
+        "https://a/b",
+        "https://u@a",
+        "https://a,b",
+        "https://a:0",
+        "https://a?b",
+        "https://a\nb",
+        "https://\u212a",
+    ):
         with pytest.raises(ValueError):
             https_origin_of(text)

@@ -33,8 +33,9 @@ async def listen() -> trio.socket.SocketType:
 
 
 @asynccontextmanager
-async def running(first: Member, *others: Member, dead: Collection[str] = (),
-                  **timings: float) -> AsyncIterator[Callable]:
+async def running(
+    first: Member, *others: Member, dead: Collection[str] = (), **timings: float
+) -> AsyncIterator[Callable]:
     """Yields a function that connects to a port of the first member."""
     ports, clients = {"https": await listen(), "sftp": await listen()}, []
 
@@ -209,9 +210,14 @@ async def test_busy_connections_that_share_a_session_count_as_load() -> None:
 
 
 async def test_automatically_banned_addresses_have_only_a_share_of_the_handshakes() -> None:
-    member = Member("a", networks=(parse_network("127.0.0.1"),), max_startups=Startups(5, 30, 5),
-                    banned_automatically=(parse_network("127.0.1.0/24"),))
+    member = Member(
+        "a",
+        networks=(parse_network("127.0.0.1"),),
+        max_startups=Startups(5, 30, 5),
+        banned_automatically=(parse_network("127.0.1.0/24"),),
+    )
     async with running(member) as connect:
+
         async def arrive(host: str, count: int) -> None:
             for port in range(1, count + 1):
                 await (await connect()).send(f"PROXY TCP4 {host} 127.0.0.1 {port} 443\r\n".encode())

@@ -29,9 +29,14 @@ class Site(World):
 
     def __init__(self, folder):
         super().__init__(folder)
-        self.source = SimpleNamespace(current=None, template=Template(
-            https_authority(make_authority("files")), alternative_names(["a.example"]),
-            period_start(datetime.fromtimestamp(self.now_ms / 1000, UTC))))
+        self.source = SimpleNamespace(
+            current=None,
+            template=Template(
+                https_authority(make_authority("files")),
+                alternative_names(["a.example"]),
+                period_start(datetime.fromtimestamp(self.now_ms / 1000, UTC)),
+            ),
+        )
 
     def rise(self, level=RELEASE_0_5):
         for member in self.machine.members.list():
@@ -39,8 +44,14 @@ class Site(World):
         self.ok(c.FeatureRaise(level))
 
     def member(self):
-        return RsaCertificates("id-n1", self.state, self, Vault(self.state, self, lambda: bytes(32)),
-                               lambda: self.has_quorum, lambda: self.source)
+        return RsaCertificates(
+            "id-n1",
+            self.state,
+            self,
+            Vault(self.state, self, lambda: bytes(32)),
+            lambda: self.has_quorum,
+            lambda: self.source,
+        )
 
     async def served(self, periods=0, **changes):
         """What a member that has just started serves after these changes."""
@@ -58,7 +69,7 @@ def site(tmp_path, monkeypatch):
 
 
 def key_of(served):
-    return served[served.index(b"-----BEGIN PRIVATE"):]
+    return served[served.index(b"-----BEGIN PRIVATE") :]
 
 
 async def test_members_that_propose_at_the_same_time_serve_one_sealed_key(site):
@@ -121,13 +132,26 @@ async def test_a_new_or_restored_cluster_never_derives_a_key(site):
     assert key_of(await site.served())
 
 
-@pytest.mark.parametrize(("how", "has_vault", "is_kept"), [
-    ("recover", True, True), ("recover", False, False), ("restore", True, False), ("restore", False, False)])
+@pytest.mark.parametrize(
+    ("how", "has_vault", "is_kept"),
+    [("recover", True, True), ("recover", False, False), ("restore", True, False), ("restore", False, False)],
+)
 async def test_only_a_recovery_with_the_vault_keeps_the_key(site, how, has_vault, is_kept):
     site.rise()
     first = await site.served()
-    site.ok(c.Refound(how, MEMBERS[0], 5, "new id", "", "key2", b"host", b"ca",
-                      sealed_vault=site.machine.settings.sealed_vault if has_vault else b""))
+    site.ok(
+        c.Refound(
+            how,
+            MEMBERS[0],
+            5,
+            "new id",
+            "",
+            "key2",
+            b"host",
+            b"ca",
+            sealed_vault=site.machine.settings.sealed_vault if has_vault else b"",
+        )
+    )
     assert (await site.served() == first) == is_kept
 
 

@@ -28,8 +28,9 @@ EVERY = 50
 class Host:
     def __init__(self, group: Group, name: str) -> None:
         self.name = name
-        self.state = ReplicatedState(Machine(str(group.directory / name), encode_outcome=encode_outcome,
-                                             decode_outcome=decode_outcome))
+        self.state = ReplicatedState(
+            Machine(str(group.directory / name), encode_outcome=encode_outcome, decode_outcome=decode_outcome)
+        )
         self.group = group
         self.divergence = Divergence(name, self.state, self, self)
         self.error: Diverged | None = None
@@ -38,8 +39,9 @@ class Host:
 
     def status(self) -> RaftStatus:
         """As the driver's."""
-        return RaftStatus(self.name, "follower", None, 1, self.committed, 1, 1, True,
-                          configuration=self.group.configuration)
+        return RaftStatus(
+            self.name, "follower", None, 1, self.committed, 1, 1, True, configuration=self.group.configuration
+        )
 
     def on_message(self, kind: str, callback: Callable[[str, bytes], None]) -> None:
         """As the control links'."""
@@ -76,8 +78,13 @@ class Group:
         entries = []
         for _ in range(count):
             self.index += 1
-            entries.append(Entry(self.index, self.index, c.Envelope(c.BanAdd(
-                f"10.{self.index // 250}.{self.index % 250}.0/24", 10**9, "reason", "me"))))
+            entries.append(
+                Entry(
+                    self.index,
+                    self.index,
+                    c.Envelope(c.BanAdd(f"10.{self.index // 250}.{self.index % 250}.0/24", 10**9, "reason", "me")),
+                )
+            )
         for host in self.hosts.values():
             host.state.apply_batch(entries)
 
@@ -93,8 +100,7 @@ class Group:
 
 
 @pytest.fixture
-async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nursery,
-                monkeypatch: pytest.MonkeyPatch):  # type: ignore[no-untyped-def]
+async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch):  # type: ignore[no-untyped-def]
     monkeypatch.setattr(state_machine, "POINT_EVERY", EVERY)
     monkeypatch.setattr("raftmft.core.machine.divergence.POINT_EVERY", EVERY)
     group = Group(tmp_path, getattr(request, "param", 3))
@@ -107,9 +113,13 @@ async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nu
 
 async def until_all_know(group: Group, point: int, *, rows: bool) -> None:
     """Each that runs has every other's claim about `point`."""
+
     def known(host: Host) -> bool:
-        claims = [host.divergence._comparison._claims.get(name, {}).get(point) for name in group.names
-                  if name not in group.cut]
+        claims = [
+            host.divergence._comparison._claims.get(name, {}).get(point)
+            for name in group.names
+            if name not in group.cut
+        ]
         return all(claim is not None and (claim.rows or not rows) for claim in claims)
 
     while not all(known(host) for host in group.hosts.values() if not host.ended.is_set()):
@@ -148,7 +158,8 @@ async def test_a_member_that_catches_up_checks_its_rows_only_at_the_end(group: G
 
 
 async def test_a_member_whose_outcomes_differ_from_the_majority_stops_with_an_error(
-        group: Group, caplog: pytest.LogCaptureFixture) -> None:
+    group: Group, caplog: pytest.LogCaptureFixture
+) -> None:
     group.apply(EVERY)
     group.damage_apply("m1")
     group.apply(EVERY)
@@ -156,8 +167,9 @@ async def test_a_member_whose_outcomes_differ_from_the_majority_stops_with_an_er
     await odd.ended.wait()
     assert odd.error is not None
     text = str(odd.error)
-    assert (f"at entry {2 * EVERY} the outcomes of commands here differ from those of m0, m2, which are a majority"
-            in text)
+    assert (
+        f"at entry {2 * EVERY} the outcomes of commands here differ from those of m0, m2, which are a majority" in text
+    )
     assert "\n" not in text and "this member stops" in text and "join it again" in text
     group.apply(EVERY)
     assert not group.hosts["m0"].ended.is_set() and not group.hosts["m2"].ended.is_set()
@@ -178,14 +190,18 @@ async def test_a_damaged_row_is_detected_even_if_all_outcomes_match(group: Group
 
 @pytest.mark.parametrize("group", [4], indirect=True)
 async def test_all_members_keep_running_and_report_an_even_split(
-        group: Group, caplog: pytest.LogCaptureFixture) -> None:
+    group: Group, caplog: pytest.LogCaptureFixture
+) -> None:
     for name in ("m0", "m3"):
         group.damage_apply(name)
     group.apply(EVERY)
 
     def told() -> set[str]:
-        return {record.getMessage().split(" differ from those of ")[1].split(";")[0] for record in caplog.records
-                if "which state is correct" in record.getMessage() and ", " in record.getMessage().split(";")[0]}
+        return {
+            record.getMessage().split(" differ from those of ")[1].split(";")[0]
+            for record in caplog.records
+            if "which state is correct" in record.getMessage() and ", " in record.getMessage().split(";")[0]
+        }
 
     while told() != {"m1, m2", "m0, m3"}:
         await trio.sleep(0.01)

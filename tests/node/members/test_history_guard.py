@@ -62,8 +62,11 @@ class Process(Node):
         self.me.check_history = self.guard.begin_check
 
     async def greet(self, other: Process) -> None:
-        (await hello.dial(self.me, other.name, other.address, peer.CONTROL, lambda: self.cluster.directory,
-                          timeout_s=GUARD_S)).close()
+        (
+            await hello.dial(
+                self.me, other.name, other.address, peer.CONTROL, lambda: self.cluster.directory, timeout_s=GUARD_S
+            )
+        ).close()
 
     def copy(self) -> Process:
         copy = Process(self.cluster, self.name, deepcopy(self.record))
@@ -180,7 +183,7 @@ def test_history_messages_are_decoded_strictly_but_may_have_extra_fields() -> No
     for at in range(len(value)):
         for wrong in (None, -1, [[]]):
             with pytest.raises(FrameError):
-                decode_account([*value[:at], wrong, *value[at + 1:]])
+                decode_account([*value[:at], wrong, *value[at + 1 :]])
 
 
 def test_a_damaged_or_foreign_history_file_is_ignored(tmp_path: Path) -> None:

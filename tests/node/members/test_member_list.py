@@ -12,16 +12,32 @@ from raftmft.server.admin.cluster import CATCH_UP_S, NodeApi
 
 
 async def weights(row, barrier) -> list[int]:
-    api = NodeApi(SimpleNamespace(epoch=SimpleNamespace(barrier=barrier), ports=SimpleNamespace(urls=dict),
-                                  view=SimpleNamespace(members=lambda: [row], states=dict)))
+    api = NodeApi(
+        SimpleNamespace(
+            epoch=SimpleNamespace(barrier=barrier),
+            ports=SimpleNamespace(urls=dict),
+            view=SimpleNamespace(members=lambda: [row], states=dict),
+        )
+    )
     (listing,) = (operation for operation in api.operations() if operation.path.endswith("/members"))
     return [member["weight"] for member in (await listing.handler(None))["members"]]
 
 
 @pytest.fixture
 def row() -> SimpleNamespace:
-    return SimpleNamespace(name="a", id="1", mode="active", weight=100, zone="", host="h", sftp_port=1, peer_port=2,
-                           gossip_port=3, version="1", supports=1)
+    return SimpleNamespace(
+        name="a",
+        id="1",
+        mode="active",
+        weight=100,
+        zone="",
+        host="h",
+        sftp_port=1,
+        peer_port=2,
+        gossip_port=3,
+        version="1",
+        supports=1,
+    )
 
 
 async def test_a_change_through_another_node_is_seen_at_once(row) -> None:
@@ -32,7 +48,8 @@ async def test_a_change_through_another_node_is_seen_at_once(row) -> None:
 
 
 async def test_a_node_that_is_stopping_or_lacks_a_quorum_lists_members_from_its_local_state(
-        row, autojump_clock) -> None:
+    row, autojump_clock
+) -> None:
     async def stops() -> None:
         raise NotApplied("this node stops")
 

@@ -48,8 +48,10 @@ class Returning(World):
         for member in "ab":
             await self.epoch.value(c.MemberBoot(member, b"n", "1", 2))
         await self.epoch.value(c.FeatureRaise(2))
-        specs = tuple(c.MemberSpec(name, name, "127.0.0.1", port, 1, 1, issued.fingerprint)
-                      for name, issued in self.issued.items())
+        specs = tuple(
+            c.MemberSpec(name, name, "127.0.0.1", port, 1, 1, issued.fingerprint)
+            for name, issued in self.issued.items()
+        )
         self.data_dir.write_seed(Seed("files", CLUSTER, "b", specs, 3, "ssh-ed25519 AAAA", "00", "00"))
         ticket = write_record(self.data_dir, DAMAGE)
         assert ticket is not None and ticket == read_record(self.data_dir)
@@ -135,21 +137,36 @@ def signed(request: joining.ReturnRequest, old: bytes, new: bytes) -> joining.Re
     return replace(request, signature=certs.sign(old, said), proof=certs.sign(new, said))
 
 
-@pytest.mark.parametrize(("change", "why"), [
-    (lambda world, r, old, new: signed(replace(r, asked="f" * 64), old, new), "addressed to another member"),
-    (lambda world, r, old, new: signed(r, certs.make_key(), new), "not signed by the key of a certificate"),
-    (lambda world, r, old, new: signed(r, old, certs.make_key()), "not signed by the new key"),
-    (lambda world, r, old, new: replace(signed(r, old, new), host="10.9.9.9"), "not signed by the key of"),
-    (lambda world, r, old, new: signed(replace(r, member="a"), old, new), NOT_LISTED),
-    (lambda world, r, old, new: signed(replace(r, clock_ms=5), old, new), "clock differs"),
-], ids=["passed on", "another key", "not its new key", "changed on the way", "another member", "old"])
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        (lambda world, r, old, new: signed(replace(r, asked="f" * 64), old, new), "addressed to another member"),
+        (lambda world, r, old, new: signed(r, certs.make_key(), new), "not signed by the key of a certificate"),
+        (lambda world, r, old, new: signed(r, old, certs.make_key()), "not signed by the new key"),
+        (lambda world, r, old, new: replace(signed(r, old, new), host="10.9.9.9"), "not signed by the key of"),
+        (lambda world, r, old, new: signed(replace(r, member="a"), old, new), NOT_LISTED),
+        (lambda world, r, old, new: signed(replace(r, clock_ms=5), old, new), "clock differs"),
+    ],
+    ids=["passed on", "another key", "not its new key", "changed on the way", "another member", "old"],
+)
 async def test_an_invalid_rejoin_request_is_refused(tmp_path: Path, change: Change, why: str) -> None:
     world = Returning(tmp_path)
     await world.begin(1)
     admitting = world.admitting()
     old, new = world.issued["b"], certs.make_key()
-    request = joining.ReturnRequest("b", old.certificate, certs.public_key_of(new), world.issued["a"].fingerprint,
-                                    "127.0.0.1", 1, 2, 3, now_ms(), "1", 2)
+    request = joining.ReturnRequest(
+        "b",
+        old.certificate,
+        certs.public_key_of(new),
+        world.issued["a"].fingerprint,
+        "127.0.0.1",
+        1,
+        2,
+        3,
+        now_ms(),
+        "1",
+        2,
+    )
     asked = change(world, request, old.key, new)
     with pytest.raises((RaftmftError, ConfigError), match=why):
         await admitting.take_back({name: getattr(asked, name) for name in asked.__dataclass_fields__}, AsyncMock())

@@ -109,10 +109,18 @@ def test_an_introduction_older_than_the_local_state_is_ignored(world: World, tmp
     assert "4" * 64 not in world.roster.directory()
 
 
-@pytest.mark.parametrize("body", [b"", b"\xc0", msgpack.packb([0, 1, []]), msgpack.packb([1, "x", []]),
-                                  msgpack.packb([1, 9, [["f", "m", "h", 1, 1]]]),
-                                  msgpack.packb([1, 9, [["4" * 64, "m", "h", 0, 1]]]),
-                                  msgpack.packb([1, 9, [["4" * 64, "m", "h", 1, 1]] * 1000])])
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"\xc0",
+        msgpack.packb([0, 1, []]),
+        msgpack.packb([1, "x", []]),
+        msgpack.packb([1, 9, [["f", "m", "h", 1, 1]]]),
+        msgpack.packb([1, 9, [["4" * 64, "m", "h", 0, 1]]]),
+        msgpack.packb([1, 9, [["4" * 64, "m", "h", 1, 1]] * 1000]),
+    ],
+)
 def test_a_malformed_introduction_drops_the_link(world: World, body: bytes) -> None:
     with pytest.raises(FrameError):
         world.roster.introduced("id-n2", body)
@@ -167,8 +175,12 @@ def test_an_endorsed_certificate_is_trusted_before_the_local_state_lists_it(worl
     assert world.roster.directory()[third] == MEMBERS[1].id and third not in world.state.machine.certificates.listed()
     assert third.encode() not in world.roster.introduction(), "it is not passed on: who hears it may know better"
     assert world.roster.peer_addresses()[MEMBERS[1].id] == ("127.0.0.1", MEMBERS[1].peer_port)
-    for command in (c.CertAdd(MEMBERS[1].id, second, 6), c.CertRetire(MEMBERS[1].id, first),
-                    c.CertAdd(MEMBERS[1].id, third, 7), c.CertRetire(MEMBERS[1].id, second)):
+    for command in (
+        c.CertAdd(MEMBERS[1].id, second, 6),
+        c.CertRetire(MEMBERS[1].id, first),
+        c.CertAdd(MEMBERS[1].id, third, 7),
+        c.CertRetire(MEMBERS[1].id, second),
+    ):
         world.ok(command)  # as it happened while this member was away
         assert world.roster.directory().get(third) == MEMBERS[1].id, command
     world.ok(c.CertRevoke(third))

@@ -16,7 +16,7 @@ from raftmft.node.runtime.children import ChildFailed
 
 pytestmark = pytest.mark.slow
 
-CHILD = '''
+CHILD = """
 import os, re
 from raftmft.child.link import run
 
@@ -30,10 +30,10 @@ def main(link):
 
 if __name__ == "__main__":
     run(main)
-'''
+"""
 STUCK = "link.send('stuck') or re.match('(a*)*b', 'a' * 99)"
 """It never releases the interpreter lock, so the child cannot notice that its link is closed."""
-NODE = '''
+NODE = """
 import sys, trio
 from raftmft.node.runtime import children
 
@@ -45,7 +45,7 @@ async def main():
     await trio.sleep_forever()
 
 trio.run(main)
-'''
+"""
 either_way = pytest.mark.parametrize("start", [children.spawn, children.fork])
 
 
@@ -96,18 +96,27 @@ async def test_cancellation_kills_a_child_that_is_stuck(start):
 
 @pytest.mark.parametrize("start", ["spawn", "fork"])
 async def test_stuck_children_end_with_a_node_that_is_killed(start, tmp_path):
-    with subprocess.Popen(python_command("-c", NODE, start, STUCK), stdout=subprocess.PIPE,
-                          env={**os.environ, "PYTHONPATH": str(tmp_path)}) as node:
+    with subprocess.Popen(
+        python_command("-c", NODE, start, STUCK),
+        stdout=subprocess.PIPE,
+        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+    ) as node:
         pids = list(map(int, node.stdout.readline().split()))
         assert pids and all(map(is_running, pids))
         node.kill()
     await ended(*pids)
 
 
-@pytest.mark.parametrize("expression, line", [
-    ("os._exit(9)", "the sample process ended unexpectedly"), ("1 / 0", "the sample process ended unexpectedly"),
-    ("bytes(17 << 20)", "invalid message"), (r"link._node.send(b'\0\0\0\1\xc1')", "invalid message"),
-    (r"link._node.send(b'\0\0\0\1\1')", "invalid message")])
+@pytest.mark.parametrize(
+    "expression, line",
+    [
+        ("os._exit(9)", "the sample process ended unexpectedly"),
+        ("1 / 0", "the sample process ended unexpectedly"),
+        ("bytes(17 << 20)", "invalid message"),
+        (r"link._node.send(b'\0\0\0\1\xc1')", "invalid message"),
+        (r"link._node.send(b'\0\0\0\1\1')", "invalid message"),
+    ],
+)
 async def test_a_failure_concerns_only_its_own_child(expression, line):
     async with await children.fork("sample", "sample_child") as other:
         with pytest.raises(ChildFailed, match=line):

@@ -59,7 +59,8 @@ async def test_a_stale_epoch_rejection_ends_the_epoch() -> None:
 
 
 async def test_a_command_waits_for_the_first_boot_within_its_deadline(
-        nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
     async def boot_late() -> None:
         await trio.sleep(OPERATION_LIMIT_S + 1)
         await epoch.begin()
@@ -85,7 +86,8 @@ async def test_a_command_above_the_current_feature_level_is_not_proposed(monkeyp
 
 
 async def test_a_stale_epoch_ends_even_if_the_outcome_of_the_command_is_unknown(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     epoch = Epoch(FakeDriver(OutcomeUnknown("?"), STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     with pytest.raises(OutcomeUnknown):
@@ -97,16 +99,28 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
     epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     node = SimpleNamespace(
-        epoch=epoch, stop=trio.Event(), serving=epoch.begun, _was_ready=True, measured=Load(),
-        workers=SimpleNamespace(live={1: None}, load=0), watch=SimpleNamespace(has_given_up=False),
+        epoch=epoch,
+        stop=trio.Event(),
+        serving=epoch.begun,
+        _was_ready=True,
+        measured=Load(),
+        workers=SimpleNamespace(live={1: None}, load=0),
+        watch=SimpleNamespace(has_given_up=False),
         view=SimpleNamespace(has_quorum=lambda: True, states=dict, arrivals=tuple),
-        pressure=SimpleNamespace(activity=lambda: None), replica=SimpleNamespace(can_apply=lambda: False),
-        repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0), state=SimpleNamespace(applied=1),
-        replicator=SimpleNamespace(owed=0), mode=lambda: "active", _is_joined=lambda: True,
+        pressure=SimpleNamespace(activity=lambda: None),
+        replica=SimpleNamespace(can_apply=lambda: False),
+        repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0),
+        state=SimpleNamespace(applied=1),
+        replicator=SimpleNamespace(owed=0),
+        mode=lambda: "active",
+        _is_joined=lambda: True,
         distance_monitor=Load(),
-        settings=SimpleNamespace(https_port=0), health_monitor=SimpleNamespace(work=None), reserve=Load(),
+        settings=SimpleNamespace(https_port=0),
+        health_monitor=SimpleNamespace(work=None),
+        reserve=Load(),
         assurance=SimpleNamespace(share=Load().share, has_broken_link=False, why_unfit=lambda: None),
-        ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)))
+        ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)),
+    )
     await epoch.execute(NoOp())
     assert "declared dead" in str(Node.not_ready(node)) and "declared dead" in str(Node.not_wanted(node))
     assert not Node._load(node).has_quorum
@@ -157,7 +171,8 @@ async def leader(nursery: trio.Nursery) -> Leader:
 
 
 async def test_an_expiry_is_noticed_without_a_rejected_command(
-        leader: Leader, autojump_clock: trio.testing.MockClock) -> None:
+    leader: Leader, autojump_clock: trio.testing.MockClock
+) -> None:
     leader.epoch.applied([SimpleNamespace(envelope=Envelope(ExpireMember("other", 1)))], [Outcome(5)])
     assert leader.epoch.is_valid
     leader.expire()
@@ -167,7 +182,8 @@ async def test_an_expiry_is_noticed_without_a_rejected_command(
 @pytest.mark.parametrize("command", [LOGIN, replace(LOGIN, step=9), TotpTry("m", 1, "ann", "192.0.2.1:5000", 4)])
 @pytest.mark.parametrize("is_noticed", [True, False])
 async def test_a_login_is_committed_once_under_the_next_epoch(
-        leader: Leader, command: Login, is_noticed: bool, autojump_clock: trio.testing.MockClock) -> None:
+    leader: Leader, command: Login, is_noticed: bool, autojump_clock: trio.testing.MockClock
+) -> None:
     if is_noticed:
         leader.expire()
     else:
@@ -176,7 +192,8 @@ async def test_a_login_is_committed_once_under_the_next_epoch(
 
 
 async def test_a_login_whose_session_expired_before_the_answer_is_repeated(
-        leader: Leader, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+    leader: Leader, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
     nursery.start_soon(leader.expire_soon)
     assert await leader.epoch.value(LOGIN) == {"epoch": 3}
     nursery.start_soon(leader.expire_soon)
@@ -185,7 +202,8 @@ async def test_a_login_whose_session_expired_before_the_answer_is_repeated(
 
 
 async def test_a_login_waits_for_the_next_epoch_only_within_its_deadline(
-        leader: Leader, autojump_clock: trio.testing.MockClock) -> None:
+    leader: Leader, autojump_clock: trio.testing.MockClock
+) -> None:
     leader.answer_s = 60
     leader.expire()
     began = trio.current_time()
@@ -195,7 +213,8 @@ async def test_a_login_waits_for_the_next_epoch_only_within_its_deadline(
 
 
 async def test_a_stale_command_is_not_retried_and_does_not_end_the_next_epoch(
-        leader: Leader, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+    leader: Leader, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
     async def notice_and_boot_quickly() -> None:
         await trio.sleep(0.1)
         leader.answer_s = 0.1

@@ -55,19 +55,35 @@ class Cluster:
         self.silent_since, self.reported_dead, self.stopping = {}, set(), set()
         self.quorum, self.subscribers, self.handlers = True, [], {}
         kind = JobKind(
-            "test", "job", (), self.assigned.values, Progress, lambda one, progress: Work(self, one, progress),
+            "test",
+            "job",
+            (),
+            self.assigned.values,
+            Progress,
+            lambda one, progress: Work(self, one, progress),
             lambda one: ("assign", one, available_members(self, self, omits_draining=leaves_draining_members)[-1]),
-            lambda one, error: ("end", one, error), MAX_INTERRUPTIONS, leaves_draining_members)
+            lambda one, error: ("end", one, error),
+            MAX_INTERRUPTIONS,
+            leaves_draining_members,
+        )
         self.nodes = {name: self._start(name, kind, nursery) for name in self.rows}
 
     def _start(self, name, kind, nursery):
         node = SimpleNamespace(
-            me=name, stop=trio.Event(), driver=self, view=self,
-            state=SimpleNamespace(machine=SimpleNamespace(members=self.rows), on_installed=lambda _: None,
-                                  subscribe=lambda callback, _: self.subscribers.append(callback)),
-            links=SimpleNamespace(handle=lambda _, handler: self.handlers.update({name: handler}),
-                                  request=self.request),
-            epoch=SimpleNamespace(number=1, is_valid=True, execute=self.execute))
+            me=name,
+            stop=trio.Event(),
+            driver=self,
+            view=self,
+            state=SimpleNamespace(
+                machine=SimpleNamespace(members=self.rows),
+                on_installed=lambda _: None,
+                subscribe=lambda callback, _: self.subscribers.append(callback),
+            ),
+            links=SimpleNamespace(
+                handle=lambda _, handler: self.handlers.update({name: handler}), request=self.request
+            ),
+            epoch=SimpleNamespace(number=1, is_valid=True, execute=self.execute),
+        )
         node.jobs, node.tasks = JobRunner(kind, node), TaskRunner(lambda: name == "a", lambda *_: None)
         node.tasks.start(nursery, node.jobs.tasks())
         return node
@@ -241,8 +257,10 @@ async def test_an_attempt_continues_after_an_outage_and_its_end_waits_for_the_qu
     assert (len(cluster.started), cluster.ended) == (2, {1: ("b", "")})
 
 
-@pytest.mark.parametrize(("error", "starts"), [
-    (OutcomeUnknown("election"), MAX_INTERRUPTIONS), (RaftmftError("wrong password"), 1), (OSError("no route"), 1)])
+@pytest.mark.parametrize(
+    ("error", "starts"),
+    [(OutcomeUnknown("election"), MAX_INTERRUPTIONS), (RaftmftError("wrong password"), 1), (OSError("no route"), 1)],
+)
 async def test_an_error_fails_the_job_unless_it_is_one_of_a_few_interruptions(autojump_clock, nursery, error, starts):
     cluster = Cluster(nursery)
     cluster.errors[1] = [error] * 10
@@ -252,10 +270,15 @@ async def test_an_error_fails_the_job_unless_it_is_one_of_a_few_interruptions(au
     assert cluster.nodes["b"].tasks.records["test-jobs"].failures == 0
 
 
-@pytest.mark.parametrize(("bug", "text"), [
-    (KeyError(), "internal error (KeyError at runtime/test_jobs.py:"), (AssertionError(), "internal error (Assert"),
-    (ExceptionGroup("", [TypeError()]), "internal error (TypeError"),
-    (RaftmftError("malformed"), "its result cannot be recorded: bad report")])
+@pytest.mark.parametrize(
+    ("bug", "text"),
+    [
+        (KeyError(), "internal error (KeyError at runtime/test_jobs.py:"),
+        (AssertionError(), "internal error (Assert"),
+        (ExceptionGroup("", [TypeError()]), "internal error (TypeError"),
+        (RaftmftError("malformed"), "its result cannot be recorded: bad report"),
+    ],
+)
 async def test_a_bug_fails_only_its_job(autojump_clock, nursery, caplog, bug, text):
     cluster = Cluster(nursery)
     cluster.errors[1] = [bug]

@@ -52,13 +52,27 @@ async def test_a_line_has_the_operation_id_user_path_and_raft_index(caplog):
     fields = record.fields
     assert fields.pop("ms") >= 0
     assert record.getMessage() == "open to write" and fields == {
-        "op": "7f3a.12", "session": 41, "user": "anna", "address": "192.0.2.1:7", "path": "/a/b\\u000a", "upload": 9,
-        "index": 1234, "outcome": "ok"}
+        "op": "7f3a.12",
+        "session": 41,
+        "user": "anna",
+        "address": "192.0.2.1:7",
+        "path": "/a/b\\u000a",
+        "upload": 9,
+        "index": 1234,
+        "outcome": "ok",
+    }
 
 
-@pytest.mark.parametrize(("error", "outcome"), [
-    (Rejected(Code.EXISTS, "x"), "exists"), (NoQuorum("x"), "no quorum"), (OutcomeUnknown("x"), "outcome unknown"),
-    (RaftmftError("x"), "failed"), (KeyError("x"), "internal")])
+@pytest.mark.parametrize(
+    ("error", "outcome"),
+    [
+        (Rejected(Code.EXISTS, "x"), "exists"),
+        (NoQuorum("x"), "no quorum"),
+        (OutcomeUnknown("x"), "outcome unknown"),
+        (RaftmftError("x"), "failed"),
+        (KeyError("x"), "internal"),
+    ],
+)
 async def test_each_kind_of_error_is_logged_with_its_outcome(error, outcome, caplog):
     caplog.set_level(logging.INFO)
     with pytest.raises(type(error)):
@@ -88,18 +102,30 @@ async def test_concurrent_operations_log_their_own_raft_index(caplog):
     assert {(r.fields["op"], r.fields["index"]) for r in caplog.records} == {(f"x.{n}", n) for n in range(1, 20)}
 
 
-@pytest.mark.parametrize(("message", "reply", "expected"), [
-    (Rename(41, (b"a",), (b"b",), False), None, {"path": "/a", "target": "/b"}),
-    (Symlink(41, (b"a",), b"../b"), None, {"path": "/a", "target": "../b"}),
-    (SetAttrs(41, (), Attrs()), None, {"path": "/"}), (SetAttrs(41, (), Attrs(), file=3), None, {}),
-    (LogInByPassword("anna", "192.0.2.1:7", 1, "secret"), LoggedIn(41, 1000), {})])
+@pytest.mark.parametrize(
+    ("message", "reply", "expected"),
+    [
+        (Rename(41, (b"a",), (b"b",), False), None, {"path": "/a", "target": "/b"}),
+        (Symlink(41, (b"a",), b"../b"), None, {"path": "/a", "target": "../b"}),
+        (SetAttrs(41, (), Attrs()), None, {"path": "/"}),
+        (SetAttrs(41, (), Attrs(), file=3), None, {}),
+        (LogInByPassword("anna", "192.0.2.1:7", 1, "secret"), LoggedIn(41, 1000), {}),
+    ],
+)
 async def test_a_line_has_only_the_fields_of_its_request_and_a_bounded_id(message, reply, expected, caplog):
     caplog.set_level(logging.INFO)
     await told(apply(1, reply), message, "x" * 99)
     (record,) = caplog.records
     del record.fields["ms"]
-    assert record.fields == {"op": "x" * oplog.MAX_ID_CHARS, "session": 41, "user": "anna", "address": "192.0.2.1:7",
-                             "index": 1, "outcome": "ok", **expected}
+    assert record.fields == {
+        "op": "x" * oplog.MAX_ID_CHARS,
+        "session": 41,
+        "user": "anna",
+        "address": "192.0.2.1:7",
+        "index": 1,
+        "outcome": "ok",
+        **expected,
+    }
 
 
 def test_reads_chunk_operations_and_lines_below_the_log_level_are_not_logged(caplog):

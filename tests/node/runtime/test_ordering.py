@@ -46,8 +46,9 @@ class Node:
 
         command = c.Mkdir(self.session, path(name), None)
         reply = Responder(SimpleNamespace(answer=answer), Call(number, "fs.mkdir", None, "", {}))
-        self.order.add(number, number - 1,
-                       partial(reply.start_at, lambda _: reply.after_commit(self.epoch, command, *step)))
+        self.order.add(
+            number, number - 1, partial(reply.start_at, lambda _: reply.after_commit(self.epoch, command, *step))
+        )
 
     def apply(self, *positions: int) -> None:
         for position in positions:
@@ -55,12 +56,16 @@ class Node:
             done(self.world.apply(sent.command, identity=sent.id, acked_below=sent.acked_below, after=sent.after))
 
 
-@pytest.mark.parametrize(("first", "log", "results"), [
-    ("a", (0, 1, 2), [None, None, None]),
-    ("a", (1, 0, 2), [None, Code.OUT_OF_ORDER, Code.OUT_OF_ORDER]),
-    ("missing/a", (0, 1, 2), [Code.NOT_FOUND, None, None]),
-    ("a" * 300, (0, 1, 2), [Code.NAME_TOO_LONG, Code.OUT_OF_ORDER, Code.OUT_OF_ORDER]),
-], ids=["in order", "overtaken", "final refusal", "other refusal"])
+@pytest.mark.parametrize(
+    ("first", "log", "results"),
+    [
+        ("a", (0, 1, 2), [None, None, None]),
+        ("a", (1, 0, 2), [None, Code.OUT_OF_ORDER, Code.OUT_OF_ORDER]),
+        ("missing/a", (0, 1, 2), [Code.NOT_FOUND, None, None]),
+        ("a" * 300, (0, 1, 2), [Code.NAME_TOO_LONG, Code.OUT_OF_ORDER, Code.OUT_OF_ORDER]),
+    ],
+    ids=["in order", "overtaken", "final refusal", "other refusal"],
+)
 async def test_a_change_is_applied_only_after_the_final_result_of_its_predecessor(first, log, results):
     node = await Node().start()
     for number, name in enumerate((first, "b", "b/c"), 1):

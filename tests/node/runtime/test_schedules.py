@@ -36,8 +36,11 @@ pytestmark = pytest.mark.slow
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
 MIDNIGHT_MS = (NOW_MS // DAY_MS + 1) * DAY_MS
 MEMBER = MEMBERS[0].id
-ITEMS = {"rules": {"actions": ["webhook url=https://example.com/"]}, "jobs": {"connection": "bank", "user": "ann"},
-         "expectations": {"user": "ann"}}
+ITEMS = {
+    "rules": {"actions": ["webhook url=https://example.com/"]},
+    "jobs": {"connection": "bank", "user": "ann"},
+    "expectations": {"user": "ann"},
+}
 KINDS = (*ITEMS, "backups")
 RUNNING = ("rules", "jobs", "backups")
 
@@ -53,8 +56,9 @@ class Site(Cluster):
 
     def elect(self) -> None:
         leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
-        view = SimpleNamespace(lost=dict, loads=dict, is_here=lambda _: True, members=self.machine.members.list,
-                               is_distant=lambda _: False)
+        view = SimpleNamespace(
+            lost=dict, loads=dict, is_here=lambda _: True, members=self.machine.members.list, is_distant=lambda _: False
+        )
         self._rules = RuleScheduler(self.machine, self, leader, dict, dict)
         self._jobs = PullScheduler(self.machine, self, leader, view)
         self._backups = BackupScheduler(self.machine, self, leader, view)
@@ -118,9 +122,17 @@ def site(tmp_path: Path) -> Site:
     return Site(tmp_path)
 
 
-@pytest.mark.parametrize("given, stored", [
-    ("every 24h", "every 1d"), ("90 min", "every 90m"), ("Every Hour", "every 1h"), ("0 0 6 * * Mon", "0 0 6 * * Mon"),
-    ("30  6 * * mon-fri europe/berlin", "30 6 * * mon-fri Europe/Berlin"), ("0 6 * * * japan", "0 6 * * * Japan")])
+@pytest.mark.parametrize(
+    "given, stored",
+    [
+        ("every 24h", "every 1d"),
+        ("90 min", "every 90m"),
+        ("Every Hour", "every 1h"),
+        ("0 0 6 * * Mon", "0 0 6 * * Mon"),
+        ("30  6 * * mon-fri europe/berlin", "30 6 * * mon-fri Europe/Berlin"),
+        ("0 6 * * * japan", "0 6 * * * Japan"),
+    ],
+)
 async def test_all_features_read_the_same_spellings_and_export_them(site: Site, given: str, stored: str) -> None:
     assert [await site.add(kind, given) for kind in KINDS] == [stored] * len(KINDS)
     applied = site.machine.applied
@@ -129,19 +141,34 @@ async def test_all_features_read_the_same_spellings_and_export_them(site: Site, 
     assert site.machine.applied == applied
 
 
-@pytest.mark.parametrize("given, error", [
-    *((text, "is not a schedule like 'every 5m' or") for text in ("0 6 * *", "61 * * * *", "every 0s", "every 9999y")),
-    ("0 6 * * * Berlin", "there is no time zone Berlin"), ("0 6 * * * Europe/../x", "there is no time zone")])
+@pytest.mark.parametrize(
+    "given, error",
+    [
+        *(
+            (text, "is not a schedule like 'every 5m' or")
+            for text in ("0 6 * *", "61 * * * *", "every 0s", "every 9999y")
+        ),
+        ("0 6 * * * Berlin", "there is no time zone Berlin"),
+        ("0 6 * * * Europe/../x", "there is no time zone"),
+    ],
+)
 async def test_all_features_refuse_a_schedule_with_the_same_line(site: Site, given: str, error: str) -> None:
     (line,) = {await site.add(kind, given) for kind in KINDS}
     assert error in line
 
 
-@pytest.mark.parametrize("given, refusing", [
-    ("every 5m", {"rules", "backups", "expectations"}), ("0 6 * * * Japan", {"rules", "backups", "jobs"}),
-    ("0 6 * * * europe/berlin", set()), ("0 6 * * * utc", set())])
+@pytest.mark.parametrize(
+    "given, refusing",
+    [
+        ("every 5m", {"rules", "backups", "expectations"}),
+        ("0 6 * * * Japan", {"rules", "backups", "jobs"}),
+        ("0 6 * * * europe/berlin", set()),
+        ("0 6 * * * utc", set()),
+    ],
+)
 async def test_a_schedule_that_the_previous_release_cannot_parse_needs_level_13(
-        tmp_path: Path, given: str, refusing: set[str]) -> None:
+    tmp_path: Path, given: str, refusing: set[str]
+) -> None:
     site = Site(tmp_path, PULL_JOBS)
     assert {kind for kind in KINDS if "needs feature level 13" in await site.add(kind, given)} == refusing
     for section in refusing & ITEMS.keys():
@@ -155,20 +182,31 @@ def test_last_run_includes_the_given_time_and_run_after_excludes_it(schedule: st
     assert [schedules.run_after(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [0, HOUR_MS]
 
 
-@pytest.mark.parametrize("schedule, change, minutes", [
-    *((f"{seconds}30 2 * * * Europe/Berlin", change, minutes) for seconds in ("", "0 ")
-      for change, minutes in (("2027-03-28T01:00Z", [0]), ("2027-10-31T01:00Z", [-30]))),
-    ("*/30 2 * * * Europe/Berlin", "2027-03-28T01:00Z", []),
-    ("*/30 2 31 10 * Europe/Berlin", "2027-10-31T01:00Z", [-60, -30, 0, 30]),
-    ("*/30 23 * * sat America/Santiago", "2027-04-04T03:00Z", [-60, -30, 0, 30]),
-    ("*/30 2 * * * Australia/Lord_Howe", "2027-04-03T15:00Z", [30, 60]),
-    ("0 * * * sat America/Nuuk", "2027-03-28T01:00Z", [-120, -60])])
+@pytest.mark.parametrize(
+    "schedule, change, minutes",
+    [
+        *(
+            (f"{seconds}30 2 * * * Europe/Berlin", change, minutes)
+            for seconds in ("", "0 ")
+            for change, minutes in (("2027-03-28T01:00Z", [0]), ("2027-10-31T01:00Z", [-30]))
+        ),
+        ("*/30 2 * * * Europe/Berlin", "2027-03-28T01:00Z", []),
+        ("*/30 2 31 10 * Europe/Berlin", "2027-10-31T01:00Z", [-60, -30, 0, 30]),
+        ("*/30 23 * * sat America/Santiago", "2027-04-04T03:00Z", [-60, -30, 0, 30]),
+        ("*/30 2 * * * Australia/Lord_Howe", "2027-04-03T15:00Z", [30, 60]),
+        ("0 * * * sat America/Nuuk", "2027-03-28T01:00Z", [-120, -60]),
+    ],
+)
 def test_the_next_and_the_last_run_agree_around_a_change_of_the_clocks(
-        schedule: str, change: str, minutes: list[int]) -> None:
+    schedule: str, change: str, minutes: list[int]
+) -> None:
     change_ms = 1000 * int(datetime.fromisoformat(change).timestamp())
     moments = range(change_ms - 130 * MINUTE_MS, change_ms + 130 * MINUTE_MS, 10 * MINUTE_MS)
-    runs = [schedules.last_run(schedule, moments[0]), *(change_ms + MINUTE_MS * minute for minute in minutes),
-            schedules.run_after(schedule, moments[-1])]
+    runs = [
+        schedules.last_run(schedule, moments[0]),
+        *(change_ms + MINUTE_MS * minute for minute in minutes),
+        schedules.run_after(schedule, moments[-1]),
+    ]
     for moment in moments:
         assert schedules.last_run(schedule, moment) == max(run for run in runs if run <= moment)
         assert schedules.run_after(schedule, moment) == min(run for run in runs if run > moment)
@@ -206,7 +244,9 @@ async def test_a_schedule_set_while_the_clock_was_ahead_runs_after_the_correctio
 async def test_a_daily_schedule_does_not_run_twice_after_the_clock_goes_back(site: Site) -> None:
     await site.schedule_all("0 6 * * *")
     assert await site.runs(6 * HOUR_MS, 4 * HOUR_MS, 6 * HOUR_MS, 7 * HOUR_MS, 30 * HOUR_MS) == [
-        6 * HOUR_MS, 30 * HOUR_MS]
+        6 * HOUR_MS,
+        30 * HOUR_MS,
+    ]
 
 
 async def test_a_clock_that_was_behind_repeats_no_run_of_a_rule_and_counts_as_one_outage_otherwise(site: Site) -> None:
@@ -224,8 +264,10 @@ async def test_retries_and_prunes_follow_the_corrected_clock(site: Site) -> None
     await site.at(failed_ms)
     site.error = ""
     assert await site.at(failed_ms + 2 * MINUTE_MS, failed_ms + 11 * MINUTE_MS) == {
-        "jobs": [failed_ms + 2 * MINUTE_MS], "backups": [failed_ms + 11 * MINUTE_MS],
-        "prune": [failed_ms + 11 * MINUTE_MS]}
+        "jobs": [failed_ms + 2 * MINUTE_MS],
+        "backups": [failed_ms + 11 * MINUTE_MS],
+        "prune": [failed_ms + 11 * MINUTE_MS],
+    }
 
 
 async def test_the_pauses_of_a_failing_file_grow_after_a_clock_was_ahead(site: Site) -> None:

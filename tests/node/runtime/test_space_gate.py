@@ -19,10 +19,17 @@ def test_the_shortage_thresholds_have_hysteresis():
 async def test_a_wal_that_cannot_be_truncated_does_not_hide_a_shortage(tmp_path):
     floor = 1024
     (tmp_path / "state.db-wal").write_bytes(bytes(6 * floor))
-    checkpointer = SimpleNamespace(truncates_wal=True, checkpoint=SimpleNamespace(size_bytes=0, index=0),
-                                   machine=SimpleNamespace(applied=1))
-    keeper = ReserveKeeper(SimpleNamespace(path=tmp_path, chunks=tmp_path, state=tmp_path / "state.db"),
-                           SimpleNamespace(compaction=SimpleNamespace()), checkpointer, None, None, None)
+    checkpointer = SimpleNamespace(
+        truncates_wal=True, checkpoint=SimpleNamespace(size_bytes=0, index=0), machine=SimpleNamespace(applied=1)
+    )
+    keeper = ReserveKeeper(
+        SimpleNamespace(path=tmp_path, chunks=tmp_path, state=tmp_path / "state.db"),
+        SimpleNamespace(compaction=SimpleNamespace()),
+        checkpointer,
+        None,
+        None,
+        None,
+    )
     keeper._measured(int(2.5 * floor), floor)
     assert keeper.shortage is Shortage.SEVERE
 

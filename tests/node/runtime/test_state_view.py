@@ -19,9 +19,16 @@ def world(tmp_path):
     return World(tmp_path)
 
 
-@pytest.mark.parametrize("route, query", [
-    ("files", {"path": "/ann", "contains": "absent", "sort": "name"}), ("trash", {"path": "/ann", "contains": "a"}),
-    ("partials", {"path": "/ann"}), ("retention", {}), ("holds", {})])
+@pytest.mark.parametrize(
+    "route, query",
+    [
+        ("files", {"path": "/ann", "contains": "absent", "sort": "name"}),
+        ("trash", {"path": "/ann", "contains": "a"}),
+        ("partials", {"path": "/ann"}),
+        ("retention", {}),
+        ("holds", {}),
+    ],
+)
 async def test_a_search_runs_no_query_on_the_event_loop(world, route, query):
     world.ok(c.UserAdd("ann"))
     world.rise()

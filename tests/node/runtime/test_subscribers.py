@@ -17,8 +17,12 @@ def test_a_subscriber_gets_the_entries_of_its_types_with_their_outcomes(tmp_path
     calls: list[tuple[str, list[int], list[int]]] = []
 
     def subscribe(name: str, kinds: list[type[Command]] | None) -> None:
-        state.subscribe(lambda entries, outcomes: calls.append(
-            (name, [entry.index for entry in entries], [outcome.index for outcome in outcomes])), kinds)
+        state.subscribe(
+            lambda entries, outcomes: calls.append(
+                (name, [entry.index for entry in entries], [outcome.index for outcome in outcomes])
+            ),
+            kinds,
+        )
 
     def apply(*commands: Command) -> None:
         state.apply_batch([Entry(state.applied + at, 0, Envelope(one)) for at, one in enumerate(commands, 1)])

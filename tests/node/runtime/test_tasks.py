@@ -38,8 +38,16 @@ def sqlite_error(name):
     return error
 
 
-@pytest.mark.parametrize("error", [KeyError("secret"), AssertionError("secret"), sqlite_error("SQLITE_ERROR"),
-                                   ExceptionGroup("", [ExceptionGroup("", [TypeError("secret")])])], ids=repr)
+@pytest.mark.parametrize(
+    "error",
+    [
+        KeyError("secret"),
+        AssertionError("secret"),
+        sqlite_error("SQLITE_ERROR"),
+        ExceptionGroup("", [ExceptionGroup("", [TypeError("secret")])]),
+    ],
+    ids=repr,
+)
 async def test_a_bug_is_logged_and_reported_and_the_task_restarts(autojump_clock, nursery, caplog, error):
     member = Member(error)
     record = member.start(nursery)
@@ -91,11 +99,20 @@ async def test_a_restarted_loop_is_failing_until_its_next_round_or_a_stable_peri
     assert (record.state, member.health, bool(record.last_run_ms)) == (RUNNING, {"work": ""}, has_work)
 
 
-@pytest.mark.parametrize(("error", "options"), [
-    (KeyError(), {"essential": True}), (StoreBroken("fsync"), {}), (StoreBroken("fsync"), {"wait": every(1)}),
-    (JournalFailed("fsync"), {}), (StateFailed("damage"), {}), (MemberRemoved("removed"), {}),
-    (sqlite_error("SQLITE_IOERR_READ"), {}), (sqlite_error("SQLITE_CORRUPT"), {}),
-    (ExceptionGroup("", [KeyError(), StoreBroken("fsync")]), {})])
+@pytest.mark.parametrize(
+    ("error", "options"),
+    [
+        (KeyError(), {"essential": True}),
+        (StoreBroken("fsync"), {}),
+        (StoreBroken("fsync"), {"wait": every(1)}),
+        (JournalFailed("fsync"), {}),
+        (StateFailed("damage"), {}),
+        (MemberRemoved("removed"), {}),
+        (sqlite_error("SQLITE_IOERR_READ"), {}),
+        (sqlite_error("SQLITE_CORRUPT"), {}),
+        (ExceptionGroup("", [KeyError(), StoreBroken("fsync")]), {}),
+    ],
+)
 async def test_an_essential_task_or_a_failed_disk_stops_the_node(autojump_clock, error, options):
     member = Member(error)
     with pytest.raises(ExceptionGroup), trio.move_on_after(60):

@@ -31,8 +31,9 @@ def test_the_cache_is_bounded_and_keeps_the_most_recently_used_digests(monkeypat
     assert len(kept.known(3, 1)) == MAX_ALGORITHMS
 
 
-@pytest.mark.parametrize(("algorithm", "digest"), [
-    ("md5", "zz" * 16), ("md5", "00"), ("md5", "00" * 99), ("x" * 999, MD5)])
+@pytest.mark.parametrize(
+    ("algorithm", "digest"), [("md5", "zz" * 16), ("md5", "00"), ("md5", "00" * 99), ("x" * 999, MD5)]
+)
 def test_an_invalid_digest_is_refused(algorithm: str, digest: str) -> None:
     kept = Digests()
     with pytest.raises(ValueError):

@@ -19,9 +19,13 @@ class FakeWorkers:
     """One worker with sessions; remembers whom it was told to end."""
 
     def __init__(self) -> None:
-        self.worker = SimpleNamespace(sessions={1: "ann", 2: "bob", 3: "ann"}, half_open={}, https_half_open={},
-                                      ftp_half_open={},
-                                      about=self.about)
+        self.worker = SimpleNamespace(
+            sessions={1: "ann", 2: "bob", 3: "ann"},
+            half_open={},
+            https_half_open={},
+            ftp_half_open={},
+            about=self.about,
+        )
         self.live = {0: self.worker}
         self.killed: list[int] = []
 
@@ -41,11 +45,20 @@ def apply(evictions: Evictions, command: Command, outcome: Outcome | None = None
     evictions.applied([Entry(9, 0, Envelope(command))], [outcome or Outcome(9)])
 
 
-@pytest.mark.parametrize(("command", "ends"), [
-    (UserRemove("ann"), [1, 3]), (UserSet("ann", enabled=False), [1, 3]), (UserSet("ann", enabled=True), []),
-    (UserSet("ann", quota_bytes=1), []), (SessionKill(2), [2]), (SessionKill(7), [])])
+@pytest.mark.parametrize(
+    ("command", "ends"),
+    [
+        (UserRemove("ann"), [1, 3]),
+        (UserSet("ann", enabled=False), [1, 3]),
+        (UserSet("ann", enabled=True), []),
+        (UserSet("ann", quota_bytes=1), []),
+        (SessionKill(2), [2]),
+        (SessionKill(7), []),
+    ],
+)
 async def test_an_accepted_command_ends_exactly_the_affected_sessions(
-        command: Command, ends: list[int], autojump_clock: Any, caplog: Any) -> None:
+    command: Command, ends: list[int], autojump_clock: Any, caplog: Any
+) -> None:
     caplog.set_level("INFO")
     workers = FakeWorkers()
     users = dict(workers.worker.sessions)

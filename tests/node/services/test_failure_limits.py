@@ -105,8 +105,11 @@ class Node(World):
         self.service._report(self.worker, OperationFailed(self.session, operation, names, reason, "why"))
 
     def records(self, *keys: str) -> list[tuple[Any, ...]]:
-        return [tuple(record[key] for key in keys) for record in self.machine.audit.query()
-                if record["kind"] in FAILURE_KINDS]
+        return [
+            tuple(record[key] for key in keys)
+            for record in self.machine.audit.query()
+            if record["kind"] in FAILURE_KINDS
+        ]
 
 
 @pytest.fixture
@@ -116,8 +119,16 @@ def node() -> Iterator[Node]:
 
 
 async def test_records_name_the_path_and_the_folder_as_other_records_do(node: Node) -> None:
-    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}), Change(
-        "grant", "user", "ann", {"folder": "f", "at": "/in", "path": "/", "rights": "all"})])))
+    node.ok(
+        c.Arrange(
+            encode(
+                [
+                    Change("add", "folder", "f", {}),
+                    Change("grant", "user", "ann", {"folder": "f", "at": "/in", "path": "/", "rights": "all"}),
+                ]
+            )
+        )
+    )
     node.ok(c.Symlink(node.session, path("link"), b"in"))
     node.report("upload", "link/a")
     node.report("download", (b"caf\xe9\n",))
@@ -129,11 +140,13 @@ async def test_records_name_the_path_and_the_folder_as_other_records_do(node: No
         ("upload_failed", "/in/a", "/:f/a", "permission: why"),
         ("download_failed", r"/caf\xe9\u000a", None, "permission: why"),
         ("operation_failed", "/link", None, "permission: rename to /x: why"),
-        ("operation_failed", "/new", None, "permission: mkdir: why")]
+        ("operation_failed", "/new", None, "permission: mkdir: why"),
+    ]
 
 
 async def test_records_survive_their_session_and_a_loss_of_quorum_exactly_once(
-        node: Node, nursery: trio.Nursery, autojump_clock: object) -> None:
+    node: Node, nursery: trio.Nursery, autojump_clock: object
+) -> None:
     nursery.start_soon(node.service.run)
     node.errors = [OutcomeUnknown("?"), *[NoQuorum("no quorum")] * 100, OutcomeUnknown("?")]
     for name in "abbb":
@@ -142,11 +155,15 @@ async def test_records_survive_their_session_and_a_loss_of_quorum_exactly_once(
     node.ok(c.Logout(node.session))
     await trio.sleep(600)
     assert [(name, Failure.parse(outcome).times) for name, outcome in node.records("path", "outcome")] == [
-        ("/a", 1), ("/b", 1), ("/b", 2)]
+        ("/a", 1),
+        ("/b", 1),
+        ("/b", 2),
+    ]
 
 
 async def test_a_count_is_committed_while_its_session_continues(
-        node: Node, nursery: trio.Nursery, autojump_clock: object) -> None:
+    node: Node, nursery: trio.Nursery, autojump_clock: object
+) -> None:
     nursery.start_soon(node.service.run)
     for _ in range(5):
         node.report("upload", "a")

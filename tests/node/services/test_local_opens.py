@@ -68,9 +68,25 @@ class Node:
 
     def open(self, at: int = 0, position: int = 0) -> int:
         self.opens += 1
-        os.write(self.pipe, wire.notification(OpenedLocally(
-            self.session, FIRST_LOCAL_OPEN + self.opens, (b"f",), f"/f{self.opens}", self.file["file"],
-            self.file["version"], content(10), "", at or self.world.index, "op.1", 0.001, position=position)))
+        os.write(
+            self.pipe,
+            wire.notification(
+                OpenedLocally(
+                    self.session,
+                    FIRST_LOCAL_OPEN + self.opens,
+                    (b"f",),
+                    f"/f{self.opens}",
+                    self.file["file"],
+                    self.file["version"],
+                    content(10),
+                    "",
+                    at or self.world.index,
+                    "op.1",
+                    0.001,
+                    position=position,
+                )
+            ),
+        )
         return FIRST_LOCAL_OPEN + self.opens
 
     def close(self, number: int) -> None:
@@ -100,7 +116,8 @@ async def running(folder: Path) -> AsyncIterator[Node]:
 
 
 async def test_a_worker_may_reuse_its_journal_only_after_the_commit(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         node.open(position=500_000)
         for _ in range(2):
@@ -111,7 +128,8 @@ async def test_a_worker_may_reuse_its_journal_only_after_the_commit(
 
 
 async def test_opens_and_ends_are_recorded_once_in_order_within_a_second(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         first, second = node.open(), node.open()
         for number in (second, first, first):
@@ -123,7 +141,8 @@ async def test_opens_and_ends_are_recorded_once_in_order_within_a_second(
 
 
 async def test_a_command_can_refer_to_an_open_that_was_still_in_the_pipe(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         worker: Any = node
         number = await node.service._recorded_id(worker, RecordedId(node.session, node.open()))
@@ -132,7 +151,8 @@ async def test_a_command_can_refer_to_an_open_that_was_still_in_the_pipe(
 
 
 async def test_the_sweep_waits_for_an_open_that_has_read_the_state_but_is_not_reported(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         keys, read_at, node.is_running = set(keys_of(content(10).ids)), node.world.index, trio.Event()
         node.world.put(node.session, "f", seed=2)
@@ -146,7 +166,8 @@ async def test_the_sweep_waits_for_an_open_that_has_read_the_state_but_is_not_re
 
 
 async def test_the_watermark_does_not_pass_a_worker_that_has_not_confirmed(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         opens, read_at, node.is_running = node.world.machine.opens, node.world.index, trio.Event()
         node.world.ok(c.ConfigSet("audit.opens", "strict"))
@@ -159,7 +180,8 @@ async def test_the_watermark_does_not_pass_a_worker_that_has_not_confirmed(
 
 
 async def test_the_worker_pauses_while_too_many_opens_wait(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(reads_module, "MAX_WAITING", 2)
     async with running(tmp_path) as node:
         node.log.trouble, node.log.applies = NoQuorum("no quorum"), False
@@ -172,7 +194,8 @@ async def test_the_worker_pauses_while_too_many_opens_wait(
 
 
 async def test_an_invalid_report_stops_the_worker_and_blocks_no_record(
-        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
     async with running(tmp_path) as node:
         node.open()
         node.open(node.world.index + 1000)

@@ -47,13 +47,17 @@ class Host:
     async def running(self, member: str = ME, sync_limit_s: float | None = None) -> AsyncIterator[Reads]:
         """Starts the node, waits for its replay, and ends like a crash."""
         machine = self.world.machine
-        reads = Reads(self.log, self.log, member, record_delay_s=1e6,
-                      sync_limit_s=sync_limit_s or open_journal.SYNC_LIMIT_S)
+        reads = Reads(
+            self.log, self.log, member, record_delay_s=1e6, sync_limit_s=sync_limit_s or open_journal.SYNC_LIMIT_S
+        )
         files, listed = set(self.files()), set(machine.opens.journals.of_host(member))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reads.run)
-            nursery.start_soon(open_journals.JournalService(self.log, self.log, member, reads, self.data_dir, Poller(),
-                                                            sync_limit_s=sync_limit_s or 1e6).run)
+            nursery.start_soon(
+                open_journals.JournalService(
+                    self.log, self.log, member, reads, self.data_dir, Poller(), sync_limit_s=sync_limit_s or 1e6
+                ).run
+            )
             await until(lambda: files.isdisjoint(self.files()), LIMIT_S)
             await until(lambda: listed.isdisjoint(machine.opens.journals.of_host(member)), LIMIT_S)
             await until(lambda: reads.journal or not machine.options.opens_are_journaled, LIMIT_S)
@@ -123,7 +127,8 @@ async def test_opens_are_strict_without_a_journal_and_while_it_is_full(host: Hos
 
 @pytest.mark.parametrize("is_stalled", [False, True])
 async def test_an_open_whose_journal_write_fails_is_committed_through_raft_or_refused(
-        host: Host, monkeypatch: pytest.MonkeyPatch, is_stalled: bool) -> None:
+    host: Host, monkeypatch: pytest.MonkeyPatch, is_stalled: bool
+) -> None:
     is_over = threading.Event()
 
     def fail(*_: object) -> None:

@@ -48,7 +48,8 @@ async def test_a_strict_open_is_in_the_log_before_its_answer(log: Log, reads: Re
 
 
 async def test_a_relaxed_open_is_answered_behind_a_barrier_and_recorded_within_a_second(
-        log: Log, reads: Reads, autojump_clock: trio.testing.MockClock) -> None:
+    log: Log, reads: Reads, autojump_clock: trio.testing.MockClock
+) -> None:
     relax(log)
     session = log.world.login()
     strict = log.world.ok(c.OpenRead(session, path("f")))
@@ -65,7 +66,8 @@ async def test_a_relaxed_open_is_answered_behind_a_barrier_and_recorded_within_a
 
 @pytest.mark.parametrize("opens", ["strict", "relaxed"])
 async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
-        log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, opens: str) -> None:
+    log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, opens: str
+) -> None:
     relax(log, opens)
     session = log.world.login()
     async with trio.open_nursery() as nursery:
@@ -78,10 +80,13 @@ async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
     assert (end["size"], end["outcome"]) == (10, "ok") and log.machine.opens.count() == 0
 
 
-@pytest.mark.parametrize(("trouble", "applies"), [
-    (NoQuorum("no quorum"), False), (OutcomeUnknown("outcome unknown"), False), (OutcomeUnknown("unknown"), True)])
+@pytest.mark.parametrize(
+    ("trouble", "applies"),
+    [(NoQuorum("no quorum"), False), (OutcomeUnknown("outcome unknown"), False), (OutcomeUnknown("unknown"), True)],
+)
 async def test_opens_are_recorded_exactly_once_after_failed_commits(
-        log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, trouble: RaftmftError, applies: bool) -> None:
+    log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, trouble: RaftmftError, applies: bool
+) -> None:
     relax(log)
     session = log.world.login()
     log.trouble, log.applies = trouble, applies
@@ -101,7 +106,8 @@ async def test_opens_are_recorded_exactly_once_after_failed_commits(
 
 
 async def test_opens_become_strict_instead_of_being_dropped_when_the_queue_is_full(
-        log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch) -> None:
+    log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, "MAX_WAITING", 2)
     relax(log)
     session = log.world.login()
@@ -113,7 +119,8 @@ async def test_opens_become_strict_instead_of_being_dropped_when_the_queue_is_fu
 
 
 async def test_full_batches_are_committed_immediately_and_have_a_bounded_size(
-        log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock) -> None:
+    log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock
+) -> None:
     monkeypatch.setattr(module, "RECORDS_AT_ONCE", 4)
     relax(log)
     session = log.world.login()
@@ -125,7 +132,10 @@ async def test_full_batches_are_committed_immediately_and_have_a_bounded_size(
         await until(lambda: len(log.records()) == 10, 1.0)
         nursery.cancel_scope.cancel()
     assert log.batches() == [4, 4, 2] and [c.reads_from for c in log.commands] == [
-        log.commands[1].opens[0][-1], log.commands[2].opens[0][-1], log.world.index - 1]
+        log.commands[1].opens[0][-1],
+        log.commands[2].opens[0][-1],
+        log.world.index - 1,
+    ]
     monkeypatch.setattr(module, "RECORD_BYTES_AT_ONCE", 1)
     for _ in range(2):
         await open_file(reads, session, path("f"))
@@ -181,7 +191,8 @@ async def test_open_ids_continue_after_a_restart(log: Log, reads: Reads) -> None
 
 
 async def test_a_member_reports_its_oldest_read_index_only_in_relaxed_mode(
-        log: Log, reads: Reads, autojump_clock: trio.testing.MockClock) -> None:
+    log: Log, reads: Reads, autojump_clock: trio.testing.MockClock
+) -> None:
     log.world.boot(ME)
     relax(log)
     oldest, since = log.machine.opens.oldest, log.world.index

@@ -36,7 +36,8 @@ BEGIN = c.BeginUpload(1, (b"f",))
 
 
 async def test_the_local_worker_is_notified_when_its_upload_is_taken_over(
-        autojump_clock: trio.testing.MockClock) -> None:
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     worker, gone = FakeWorker(), FakeWorker(trio.BrokenResourceError())
     workers: dict[int, Any] = {5: worker, 6: worker, 8: gone}
     takeovers = Takeovers(workers.get)

@@ -21,8 +21,9 @@ DIRECTORY, FILE, OTHER = 10, 11, 12
 
 
 def put(name: bytes, file: int = 0) -> c.PutFile:
-    return c.PutFile(1, c.UploadTarget(DIRECTORY, name, file, 0, 0o644, "", None), Manifest(0, 0, b""), b"", "",
-                     c.Attrs())
+    return c.PutFile(
+        1, c.UploadTarget(DIRECTORY, name, file, 0, 0o644, "", None), Manifest(0, 0, b""), b"", "", c.Attrs()
+    )
 
 
 @pytest.fixture
@@ -82,7 +83,8 @@ def test_an_unapplied_upload_blocks_its_name_its_file_and_its_directory(board: B
 
 @pytest.mark.parametrize("commands", [[c.Remove(1, (b"a",))], [c.UserAdd("ann")], [put(b"a")] * (MAX_UPLOADS + 1)])
 def test_other_commands_block_all_reads_until_they_are_applied(
-        board: Board, reader: BoardReader, commands: list[c.Command]) -> None:
+    board: Board, reader: BoardReader, commands: list[c.Command]
+) -> None:
     for index, command in enumerate(commands, 1):
         board.note(index, command)
     board.show(math.inf, len(commands) - 1)
@@ -92,7 +94,8 @@ def test_other_commands_block_all_reads_until_they_are_applied(
 
 
 def test_configuration_changes_and_snapshots_invalidate_earlier_reads_of_the_board(
-        state: ReplicatedState, board: Board, reader: BoardReader) -> None:
+    state: ReplicatedState, board: Board, reader: BoardReader
+) -> None:
     board.show(math.inf, 5)
     first = reader.look()
     board.note(6, c.Remove(1, (b"a",)))

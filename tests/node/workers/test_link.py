@@ -92,8 +92,14 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
 
 
 @pytest.mark.parametrize(
-    "garbage", [b"\xff" * 8, frames.encode([9, 9]), frames.encode({"a": 1}), frames.encode([0, "x", 1, {}]),
-                (wire.MAX_WORKER_FRAME + 1).to_bytes(4, "big")]
+    "garbage",
+    [
+        b"\xff" * 8,
+        frames.encode([9, 9]),
+        frames.encode({"a": 1}),
+        frames.encode([0, "x", 1, {}]),
+        (wire.MAX_WORKER_FRAME + 1).to_bytes(4, "big"),
+    ],
 )
 async def test_malformed_input_closes_the_link_without_reaching_a_handler(garbage: bytes) -> None:
     link, worker = pair()
@@ -108,9 +114,13 @@ async def test_malformed_input_closes_the_link_without_reaching_a_handler(garbag
             assert await worker.receive_some(10) == b""
 
 
-@pytest.mark.parametrize(("name", "text"), [
-    ("fs.stat", "fs.stat failed inside the node (Malformed); see its log"),
-    ("fs.unheard", "there is no operation 'fs.unheard'")])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("fs.stat", "fs.stat failed inside the node (Malformed); see its log"),
+        ("fs.unheard", "there is no operation 'fs.unheard'"),
+    ],
+)
 async def test_a_malformed_request_fails_and_the_next_one_is_served(name: str, text: str) -> None:
     link, worker = pair()
 
@@ -187,8 +197,11 @@ async def test_handlers_begin_in_order_and_after_the_end_of_earlier_notification
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
             for n in range(60):
-                await worker.send_all(wire.request(n, EndSession(n, "")) if n % 4 else
-                                      wire.notification(ReadEnded(n, 1, 0, 0, "closed", ())))
+                await worker.send_all(
+                    wire.request(n, EndSession(n, ""))
+                    if n % 4
+                    else wire.notification(ReadEnded(n, 1, 0, 0, "closed", ()))
+                )
             await answers(worker, 45)
             nursery.cancel_scope.cancel()
     assert seen == list(range(60))

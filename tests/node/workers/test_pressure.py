@@ -16,14 +16,28 @@ from raftmft.worker import pressure
 def write_cgroup(root, version, cores, used_s, throttled):
     """The quota is on the parent of the process's cgroup, which is the root of the mount, as in a container."""
     quota = int(cores * 100_000)
-    files = {"self/cgroup": "0::/pod/node", "self/mountinfo": f"1 1 0:1 /pod {root}/cpu rw - cgroup2 cgroup2 rw",
-             "cpu/node/cpu.max": "max 100000", "cpu/cpu.max": f"{quota or 'max'} 100000",
-             "cpu/cpu.stat": f"usage_usec {int(used_s * 1e6)}\nnr_throttled {throttled}"} if version == 2 else {
-        "self/cgroup": "2:cpuacct:/pod/node\n1:cpu:/pod/node\n0::/",
-        "self/mountinfo": "\n".join(f"1 1 0:1 /pod {root}/{name} rw shared:1 - cgroup cgroup rw,{name}"
-                                    for name in ("cpu", "cpuacct", "cpuset")),
-        "cpu/node/cpu.cfs_quota_us": -1, "cpu/cpu.cfs_quota_us": quota or -1, "cpu/cpu.cfs_period_us": 100_000,
-        "cpu/cpu.stat": f"nr_throttled {throttled}", "cpuacct/cpuacct.usage": int(used_s * 1e9)}
+    files = (
+        {
+            "self/cgroup": "0::/pod/node",
+            "self/mountinfo": f"1 1 0:1 /pod {root}/cpu rw - cgroup2 cgroup2 rw",
+            "cpu/node/cpu.max": "max 100000",
+            "cpu/cpu.max": f"{quota or 'max'} 100000",
+            "cpu/cpu.stat": f"usage_usec {int(used_s * 1e6)}\nnr_throttled {throttled}",
+        }
+        if version == 2
+        else {
+            "self/cgroup": "2:cpuacct:/pod/node\n1:cpu:/pod/node\n0::/",
+            "self/mountinfo": "\n".join(
+                f"1 1 0:1 /pod {root}/{name} rw shared:1 - cgroup cgroup rw,{name}"
+                for name in ("cpu", "cpuacct", "cpuset")
+            ),
+            "cpu/node/cpu.cfs_quota_us": -1,
+            "cpu/cpu.cfs_quota_us": quota or -1,
+            "cpu/cpu.cfs_period_us": 100_000,
+            "cpu/cpu.stat": f"nr_throttled {throttled}",
+            "cpuacct/cpuacct.usage": int(used_s * 1e9),
+        }
+    )
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(f"{text}\n")
@@ -35,8 +49,18 @@ def test_cores_and_quotas_are_measured_while_they_change(tmp_path, version):
     limits = CpuLimits(str(tmp_path), lambda: 0.2 * now)
     assert limits.sample(now) == ((0, 0), (0, 0))
     found = []
-    for now, figures in enumerate([(0.5, 50, 70), (0.5, 50.3, 70), (0.5, 50.4, 79), (0.1, 50.5, 79), (0.1, 50.6, 79),
-                                   (0, 52, 79), (0.1, 53, "nonsense")], 1):
+    for now, figures in enumerate(
+        [
+            (0.5, 50, 70),
+            (0.5, 50.3, 70),
+            (0.5, 50.4, 79),
+            (0.1, 50.5, 79),
+            (0.1, 50.6, 79),
+            (0, 52, 79),
+            (0.1, 53, "nonsense"),
+        ],
+        1,
+    ):
         write_cgroup(tmp_path, version, *figures)
         found.append(limits.sample(now))
     cores, quotas = zip(*found, strict=True)

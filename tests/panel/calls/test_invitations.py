@@ -77,5 +77,18 @@ def test_selected_users_get_links_and_one_chooses_a_password_and_enrolls(page, b
         tab.get_by_label("One-time code").fill(code(seed))
         button(tab, SAVE).click()
         assert b"Explicit TLS" in downloaded(tab, button(tab, "Download all details").click)
-    subprocess.run(["curl", "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", cluster.ca, "--user",
-                    f"acme:{PASSWORD}{code(seed, 1)}", f"ftp://127.0.0.1:{cluster.ftp_port()}/"], check=True)
+    subprocess.run(
+        [
+            "curl",
+            "-sS",
+            "--noproxy",
+            "*",
+            "--ssl-reqd",
+            "--cacert",
+            cluster.ca,
+            "--user",
+            f"acme:{PASSWORD}{code(seed, 1)}",
+            f"ftp://127.0.0.1:{cluster.ftp_port()}/",
+        ],
+        check=True,
+    )

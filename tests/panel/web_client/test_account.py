@@ -47,8 +47,19 @@ def enroll(page, *looks):
 def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
     lone.run("user", "add", "ann", "--password-stdin", "--must-change-password", "--protocols", "https", input=b"first")
     with Provider("127.0.0.2") as provider, client_tab(browser, lone.https_url()) as page:
-        lone.run("user", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--claim", "name",
-                 input=SECRET.encode())
+        lone.run(
+            "user",
+            "oidc",
+            "set",
+            provider.url,
+            "--client-id",
+            CLIENT,
+            "--secret-file",
+            "-",
+            "--claim",
+            "name",
+            input=SECRET.encode(),
+        )
         enter(page, User_name="ann", Password="wrong")
         page.keyboard.press("Enter")
         expect(page.get_by_role("alert")).to_contain_text("incorrect")
@@ -63,8 +74,12 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         page.get_by_role("link", name="Account").click()
         button(page, "Change password").click()
         expect(page.get_by_text("Use at least 12 characters.")).to_be_visible()
-        enter(page, Current_password="second password", New_password="third password",
-              Repeat_the_new_password="third password")
+        enter(
+            page,
+            Current_password="second password",
+            New_password="third password",
+            Repeat_the_new_password="third password",
+        )
         confirm(page, "Change password")
 
         # The server asks for the password after ten minutes, which tests/core/web_accounts/test_web_accounts.py covers.

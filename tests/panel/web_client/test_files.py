@@ -33,8 +33,15 @@ SITE = "Example Logistics"
 MARKUP = "<img src=x onerror=alert(1)> 100% #1?+&.txt"
 CONFIGURATION = {
     "folders": {"inbox": {}, "manuals": {}},
-    "users": {"partner": {"protocols": "https", "max_upload_bytes": 1000, "names": "!*.exe", "grants": [
-        {"folder": "inbox", "rights": "drop-box"}, {"folder": "manuals", "rights": "read-only"}]}}}
+    "users": {
+        "partner": {
+            "protocols": "https",
+            "max_upload_bytes": 1000,
+            "names": "!*.exe",
+            "grants": [{"folder": "inbox", "rights": "drop-box"}, {"folder": "manuals", "rights": "read-only"}],
+        }
+    },
+}
 
 
 @pytest.fixture(scope="module")
@@ -72,12 +79,23 @@ def open_folder(tab, api, path, files):
 
 
 def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, api):
-    page = open_folder(tab, api, "/Shipments", {
-        "Archive/old.csv": b"old", "Customs/form.pdf": b"form", "Invoice 10.pdf": bytes(48_000),
-        "Invoice 9.pdf": bytes(131_000), "Packing list.xlsx": b"list" * 5000, "Rates.csv": b"rates"})
+    page = open_folder(
+        tab,
+        api,
+        "/Shipments",
+        {
+            "Archive/old.csv": b"old",
+            "Customs/form.pdf": b"form",
+            "Invoice 10.pdf": bytes(48_000),
+            "Invoice 9.pdf": bytes(131_000),
+            "Packing list.xlsx": b"list" * 5000,
+            "Rates.csv": b"rates",
+        },
+    )
     expect(page).to_have_title(f"Shipments – {SITE}")
-    expect(names(page)).to_have_text(["Archive", "Customs", "Invoice 9.pdf", "Invoice 10.pdf", "Packing list.xlsx",
-                                      "Rates.csv"])
+    expect(names(page)).to_have_text(
+        ["Archive", "Customs", "Invoice 9.pdf", "Invoice 10.pdf", "Packing list.xlsx", "Rates.csv"]
+    )
     assert page.locator(".brand img").evaluate("(logo) => logo.decode().then(() => localStorage.ran)") is None
     button(page, "Size").click()
     expect(names(page).nth(2)).to_have_text("Invoice 9.pdf")
@@ -89,7 +107,10 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
     page.get_by_label("Select Customs").click()
     page.get_by_label("Select Invoice 10.pdf").click(modifiers=["Shift"])
     assert set(zip_content(downloaded(page, button(page, "Download as zip").click))) == {
-        "Customs/form.pdf", "Invoice 9.pdf", "Invoice 10.pdf"}
+        "Customs/form.pdf",
+        "Invoice 9.pdf",
+        "Invoice 10.pdf",
+    }
     check_accessibility(page, "selection", "desktop", "phone")
     picture(page, "web-client")
     page.get_by_label("Search by name").fill("INVOICE")  # the hidden folder is no longer selected
@@ -128,9 +149,17 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
 
 
 def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
-    page = open_folder(tab, api, "/Projects", {
-        "Übersicht 2026.txt": b"top", "caf%E9/2026 u%CC%88bersicht.pdf": b"deep", f"Customs/{quote(MARKUP)}": b"",
-        "Customs/Forms/Übersicht 2025.pdf": b""})
+    page = open_folder(
+        tab,
+        api,
+        "/Projects",
+        {
+            "Übersicht 2026.txt": b"top",
+            "caf%E9/2026 u%CC%88bersicht.pdf": b"deep",
+            f"Customs/{quote(MARKUP)}": b"",
+            "Customs/Forms/Übersicht 2025.pdf": b"",
+        },
+    )
     field, results = page.get_by_label("Search by name"), page.locator("table.results .entry")
     field.fill("ÜBER 2*6*.t?t")
     expect(page.get_by_text("No name in this folder matches")).to_be_visible()
@@ -159,12 +188,29 @@ def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
 
 def test_search_results_appear_in_parts_and_continue_after_an_error(tab):
     def found(first, count, cursor):
-        return {"json": {"next": cursor, "entries": [
-            {"name": f"n{at}", "href": f"/files/n{at}", "type": "file", "size": at, "rights": ["list"],
-             "modified": "2026-01-31T09:00:00Z"} for at in range(first, first + count)]}}
+        return {
+            "json": {
+                "next": cursor,
+                "entries": [
+                    {
+                        "name": f"n{at}",
+                        "href": f"/files/n{at}",
+                        "type": "file",
+                        "size": at,
+                        "rights": ["list"],
+                        "modified": "2026-01-31T09:00:00Z",
+                    }
+                    for at in range(first, first + count)
+                ],
+            }
+        }
 
-    answers = {"": [found(0, 0, "a")], "a": [found(0, 3, "b")], "b": [{"status": 503}, found(3, 101, "c")],
-               "c": [found(104, 1, None)]}
+    answers = {
+        "": [found(0, 0, "a")],
+        "a": [found(0, 3, "b")],
+        "b": [{"status": 503}, found(3, 101, "c")],
+        "c": [found(104, 1, None)],
+    }
 
     def answer(route):
         route.fulfill(**answers[route.request.url.rpartition("after=")[2]].pop(0))
@@ -197,8 +243,14 @@ def test_folders_are_dropped_and_nothing_is_replaced_without_asking(tab, api, tm
     button(page, "Close the uploads").click()
     expect(names(page)).to_have_text(["tree", "a.txt", "b (2).txt", "b (3).txt", "b.txt", "c.txt", "empty"])
     assert zip_content(api.get("/zip?dir=/Drops").content) == {
-        **tree, "a.txt": b"new a", "b.txt": b"old b", "b (2).txt": b"", "b (3).txt": b"new b", "c.txt": b"old c",
-        "empty": b""}
+        **tree,
+        "a.txt": b"new a",
+        "b.txt": b"old b",
+        "b (2).txt": b"",
+        "b (3).txt": b"new b",
+        "c.txt": b"old c",
+        "empty": b"",
+    }
     assert api.get("/files/Drops/tree/hollow/").ok
 
     dialog = act(page, "a.txt", "Versions")
@@ -224,9 +276,15 @@ def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab,
     page.reload()
     expect(page.get_by_role("alert")).to_contain_text("1 upload did not finish")
     button(page, "Dismiss the notice").click()
-    api.patch("/uploads/" + cut.value.url.rpartition("/")[2], data=a.read_bytes()[:1 << 20], headers={
-        "Tus-Resumable": "1.0.0", "Upload-Offset": "0", "Content-Type": "application/offset+octet-stream",
-    }).raise_for_status()
+    api.patch(
+        "/uploads/" + cut.value.url.rpartition("/")[2],
+        data=a.read_bytes()[: 1 << 20],
+        headers={
+            "Tus-Resumable": "1.0.0",
+            "Upload-Offset": "0",
+            "Content-Type": "application/offset+octet-stream",
+        },
+    ).raise_for_status()
 
     for path in (b, b):
         drop(page, path)
@@ -239,13 +297,19 @@ def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab,
     expect(names(page)).to_have_text(["scan (2).bin", "scan.bin"])
     button(page, "Close the uploads").click()
     assert zip_content(api.get("/zip?dir=/Alike").content) == {
-        "scan.bin": b.read_bytes(), "scan (2).bin": c.read_bytes()}
+        "scan.bin": b.read_bytes(),
+        "scan (2).bin": c.read_bytes(),
+    }
 
 
 def test_unusual_file_names_are_escaped_and_keep_their_bytes(tab, api, tmp_path):
     long_names = {f"{number:02}{'%C3%A9' * 100}": b"" for number in range(12)}
-    page = open_folder(tab, api, "/caf%E9", {"a%E2%80%AEtxt.exe": b"bidi", "b%FF": b"latin", "c%0Ad": b"lines",
-                                             "z": b"not selected", **long_names})
+    page = open_folder(
+        tab,
+        api,
+        "/caf%E9",
+        {"a%E2%80%AEtxt.exe": b"bidi", "b%FF": b"latin", "c%0Ad": b"lines", "z": b"not selected", **long_names},
+    )
     expect(names(page).filter(has_text="txt.exe")).to_have_text("a\\u202etxt.exe")
     assert downloaded(page, page.get_by_role("link", name="b\ufffd").click) == b"latin"
     page.get_by_label("Select all").click()
@@ -273,9 +337,22 @@ def test_a_long_folder_renders_few_rows_and_the_keyboard_reaches_all(tab):
         query = parse_qs(urlsplit(route.request.url).query)
         start = int(query.get("after", [0])[0])
         end = min(total, start + int(query["limit"][0]))
-        route.fulfill(json={"rights": ["list", "read"], "next": str(end) if end < total else None, "entries": [
-            {"name": f"n{at}", "href": f"/files/long/n{at}", "type": "file", "size": at,
-             "modified": "2026-01-31T09:00:00Z"} for at in range(start, end)]})
+        route.fulfill(
+            json={
+                "rights": ["list", "read"],
+                "next": str(end) if end < total else None,
+                "entries": [
+                    {
+                        "name": f"n{at}",
+                        "href": f"/files/long/n{at}",
+                        "type": "file",
+                        "size": at,
+                        "modified": "2026-01-31T09:00:00Z",
+                    }
+                    for at in range(start, end)
+                ],
+            }
+        )
 
     page = tab
     with page.route(re.compile("/files/long/"), listing):

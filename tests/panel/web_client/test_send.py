@@ -99,8 +99,14 @@ def check_page(page, name):
 
 
 def test_sending_returns_to_the_form_after_each_failure_and_omits_removed_files(tab, api, mailbox, tmp_path):
-    write(tmp_path, "removed.txt", f"picked/{LONG}", "picked/refused.txt", "picked/virus.bad",
-          "other/picked/sub/dropped.txt")
+    write(
+        tmp_path,
+        "removed.txt",
+        f"picked/{LONG}",
+        "picked/refused.txt",
+        "picked/virus.bad",
+        "other/picked/sub/dropped.txt",
+    )
     recipients, files = tab.get_by_label("To", exact=True), tab.locator(".chosen li")
     tab.goto("/#/send")
     choose(tab, tmp_path / "picked", label="Choose folder")
@@ -129,8 +135,14 @@ def test_sending_returns_to_the_form_after_each_failure_and_omits_removed_files(
     check_page(tab, "form")
 
     (draft,) = drafts(api)  # an upload whose cancellation was lost
-    api.post("/uploads", headers={"Tus-Resumable": "1.0.0", "Upload-Length": "9", "Upload-Metadata":
-                                  b"path " + b64encode(f"{draft['path']}/lost".encode())}).raise_for_status()
+    api.post(
+        "/uploads",
+        headers={
+            "Tus-Resumable": "1.0.0",
+            "Upload-Length": "9",
+            "Upload-Metadata": b"path " + b64encode(f"{draft['path']}/lost".encode()),
+        },
+    ).raise_for_status()
     for name in ("picked/refused.txt", "removed.txt"):
         button(tab, f"Remove {name}").click()
     button(tab, "Send").click()

@@ -44,8 +44,10 @@ def test_a_large_upload_finishes_although_its_node_is_killed(browser, cluster, t
             file.write(os.urandom(MB))
     first = cluster.leader()
     second, third = (name for name in cluster.names if name != first)
-    with (Balancer({name: cluster.https_url(name) for name in (first, second, third)}) as balancer,
-          client_tab(browser, balancer.url) as page):
+    with (
+        Balancer({name: cluster.https_url(name) for name in (first, second, third)}) as balancer,
+        client_tab(browser, balancer.url) as page,
+    ):
         responses = []
         page.on("response", lambda response: "/uploads" in response.url and response.ok and responses.append(response))
         sign_in(page, *demo_login(cluster))
@@ -69,7 +71,8 @@ def test_a_large_upload_finishes_although_its_node_is_killed(browser, cluster, t
 
 @ONE_NODE
 def test_an_upload_continues_after_a_pause_a_reload_and_a_new_sign_in_but_never_for_another_user(
-        browser, cluster, tmp_path):
+    browser, cluster, tmp_path
+):
     source = tmp_path / "film.mp4"
     source.write_bytes(random.Random(1).randbytes(4 * MB))
     cluster.run("user", "add", "other", "--protocols", "https", "--password-stdin", input=b"sesame\n")

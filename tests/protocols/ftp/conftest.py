@@ -27,5 +27,6 @@ def ftp(node: FakeNode) -> Iterator[Client]:
 def set_ftp(node: FakeNode) -> Iterator[object]:
     """Changes the options for new connections until the test ends."""
     yield node.set_ftp
-    node.set_ftp(plain_networks=[], allows_active=False, requires_session_reuse=False, ascii_allows_nul=False,
-                 client_cas=b"")
+    node.set_ftp(
+        plain_networks=[], allows_active=False, requires_session_reuse=False, ascii_allows_nul=False, client_cas=b""
+    )

@@ -76,8 +76,10 @@ def test_a_data_connection_must_resume_the_session_of_its_own_login(node, set_ft
 def test_active_mode_is_opt_in_and_refuses_third_party_addresses(node, ftp, set_ftp):
     assert ftp.codes("PORT 127,0,0,1,200,0", "LIST") == [500, 425]
     set_ftp(allows_active=True)
-    with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as active, \
-            socket.create_server(("127.0.0.2", 0)) as elsewhere:
+    with (
+        connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as active,
+        socket.create_server(("127.0.0.2", 0)) as elsewhere,
+    ):
         assert active.codes(f"EPRT |1|127.0.0.2|{elsewhere.getsockname()[1]}|", "LIST") == [500, 425]
         active.set_pasv(False)
         assert active.put("STOR active", b"abc").startswith("226") and active.get("RETR active") == b"abc"

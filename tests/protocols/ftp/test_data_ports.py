@@ -27,6 +27,7 @@ def in_loop(test):
     @functools.wraps(test)
     def run(*arguments, **options):
         uvloop.run(test(*arguments, **options))
+
     return run
 
 
@@ -102,6 +103,7 @@ async def test_one_client_gets_half_of_the_range_and_a_port_is_free_once_it_is_c
     counted = []
     settings = FtpSettings(listen=own_address(77), passive_ports=range(62000, 62020), count=counted.append)
     with ExitStack() as opened:
+
         async def take(client):
             return opened.enter_context(closing(await listen(settings, client, needs_address=False)))
 
@@ -127,15 +129,19 @@ async def test_an_unused_data_port_times_out():
     assert counted == ["timed_out"]
 
 
-@pytest.mark.parametrize(("address", "is_proxied", "host", "port", "why"), [
-    ("127.0.0.2", False, "127.0.0.3", 40000, "not the address of the control connection"),
-    ("127.0.0.2", False, "localhost", 40000, "not the address of the control connection"),
-    ("127.0.0.2", False, "127.0.0.2", 25, "privileged"),
-    ("127.0.0.9", True, "127.0.0.9", 40000, "load balancer"),
-    ("127.0.0.2", False, "127.0.0.2", 47480, "the cluster uses that port"),
-    ("127.0.0.2", False, "127.0.0.2", 6379, "a service of this host"),
-    ("127.0.0.2", False, "127.0.0.2", 61000, "a service of this host"),
-    ("127.0.0.1", True, "::ffff:127.0.0.1", 40000, "a service of this host")])
+@pytest.mark.parametrize(
+    ("address", "is_proxied", "host", "port", "why"),
+    [
+        ("127.0.0.2", False, "127.0.0.3", 40000, "not the address of the control connection"),
+        ("127.0.0.2", False, "localhost", 40000, "not the address of the control connection"),
+        ("127.0.0.2", False, "127.0.0.2", 25, "privileged"),
+        ("127.0.0.9", True, "127.0.0.9", 40000, "load balancer"),
+        ("127.0.0.2", False, "127.0.0.2", 47480, "the cluster uses that port"),
+        ("127.0.0.2", False, "127.0.0.2", 6379, "a service of this host"),
+        ("127.0.0.2", False, "127.0.0.2", 61000, "a service of this host"),
+        ("127.0.0.1", True, "::ffff:127.0.0.1", 40000, "a service of this host"),
+    ],
+)
 def test_unsafe_active_mode_requests_are_refused_with_a_reason(address, is_proxied, host, port, why):
     settings = FtpSettings(allows_active=True, trusted_proxies=PROXY, own_ports=frozenset({47480}))
     with pytest.raises(ActiveRefused, match=why):

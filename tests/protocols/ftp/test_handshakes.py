@@ -54,9 +54,11 @@ class TlsNode(FakeNode):
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     folder = tmp_path_factory.mktemp("node")
-    changes = ("import logging; log_each_tls_failure()\n"
-               "import gc, signal; signal.signal(signal.SIGURG, lambda *_: gc.collect())\n"
-               f"logging.getLogger('raftmft.protocols.tls_failures').addHandler(logging.FileHandler('{folder}/failures'))")
+    changes = (
+        "import logging; log_each_tls_failure()\n"
+        "import gc, signal; signal.signal(signal.SIGURG, lambda *_: gc.collect())\n"
+        f"logging.getLogger('raftmft.protocols.tls_failures').addHandler(logging.FileHandler('{folder}/failures'))"
+    )
     with TlsNode(folder, ftp=True, changes=changes) as fake:
         yield fake
 

@@ -14,18 +14,24 @@ from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.tls_records import RecordBoundaries
 
 
-@pytest.mark.parametrize(("line", "command"), [
-    (b"noop\n", Command("NOOP")),
-    (b"STOR  two  spaces \r\n", Command("STOR", b" two  spaces ")),
-    ("RETR größe.csv\r\n".encode(), Command("RETR", "größe.csv".encode())),
-    (b"\xff\xf4\xff\xf2ABOR\r\n", Command("ABOR")),
-    (b"\xff\xf4\xffABOR\r\n", Command("ABOR")),  # the urgent byte was lost
-    (b"\xff\xfd\x01USER a\r\n", Command("USER", b"a")),
-    (b"STOR a\xff\xffb\r\n", Command("STOR", b"a\xffb")),
-    (b"STOR \xff\xfe\xff\xff\r\n", Command("STOR", b"\xff\xfe\xff\xff")),
-    (b"STOR a\r\0b\r\n", Command("STOR", b"a\rb")),
-    (b"STOR a\rDELE b\r\n", MALFORMED), (b"STOR a\0b\r\n", MALFORMED), (b"\r\n", MALFORMED), (b" NOOP\n", MALFORMED),
-])
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [
+        (b"noop\n", Command("NOOP")),
+        (b"STOR  two  spaces \r\n", Command("STOR", b" two  spaces ")),
+        ("RETR größe.csv\r\n".encode(), Command("RETR", "größe.csv".encode())),
+        (b"\xff\xf4\xff\xf2ABOR\r\n", Command("ABOR")),
+        (b"\xff\xf4\xffABOR\r\n", Command("ABOR")),  # the urgent byte was lost
+        (b"\xff\xfd\x01USER a\r\n", Command("USER", b"a")),
+        (b"STOR a\xff\xffb\r\n", Command("STOR", b"a\xffb")),
+        (b"STOR \xff\xfe\xff\xff\r\n", Command("STOR", b"\xff\xfe\xff\xff")),
+        (b"STOR a\r\0b\r\n", Command("STOR", b"a\rb")),
+        (b"STOR a\rDELE b\r\n", MALFORMED),
+        (b"STOR a\0b\r\n", MALFORMED),
+        (b"\r\n", MALFORMED),
+        (b" NOOP\n", MALFORMED),
+    ],
+)
 def test_a_line_is_one_command_however_it_arrives(line, command):
     parser = CommandParser()
     for byte in line:
@@ -53,22 +59,42 @@ def test_command_arguments_are_parsed():
     assert arguments.time_and_path(b"20010909014640.5  a b") == (1_000_000_000, b" a b")
     assert arguments.flags_and_path(b"-l -a -x.csv") == (b"la", b"-x.csv")
     assert [b"|".join(arguments.stem_and_extension(name)) for name in (b"a.1.tar.gz", b"a.b/.c", b"d/", b"a.csv")] == [
-        b"a.1|.tar.gz", b"a.b/.c|", b"d/upload|", b"a|.csv"]
-    for parse, text in [(arguments.host_and_port, b"192,0,2,256,1,1"), (arguments.extended_host_and_port, b""),
-                        (arguments.time_and_path, b"20010231000000 a"), (arguments.time_and_path, b"19690101000000 a"),
-                        (arguments.offset, b"-1"), (arguments.offset, b"9" * 20), (arguments.mode_and_path, b"9 a")]:
+        b"a.1|.tar.gz",
+        b"a.b/.c|",
+        b"d/upload|",
+        b"a|.csv",
+    ]
+    for parse, text in [
+        (arguments.host_and_port, b"192,0,2,256,1,1"),
+        (arguments.extended_host_and_port, b""),
+        (arguments.time_and_path, b"20010231000000 a"),
+        (arguments.time_and_path, b"19690101000000 a"),
+        (arguments.offset, b"-1"),
+        (arguments.offset, b"9" * 20),
+        (arguments.mode_and_path, b"9 a"),
+    ]:
         with pytest.raises(CommandFailed):
             parse(text)
 
 
-@pytest.mark.parametrize(("content", "is_damaged"), [
-    (b"\6\7\10\13\16\32\r" * 16 + b"\r\n", True), (b"\6\7\10\13\16\32\r\r\n" * 4, True),
-    (b"\6\7\10\13\16\32\r\n" * 16, False), (b"\0\x06\x07\x08\x12\x9c\r \r\n" * 16, False),
-    (gzip.compress(b"a\n", 0, mtime=0).replace(b"\n", b"\r\n"), True), (gzip.compress(b"a\r\n", 0, mtime=0), False),
-    *((b"%%PDF-1\r\n%%\r\n%%\r\nxref\r\nstartxref %d %%%%EOF" % at, at == 11) for at in (11, 14)),
-    *((b"PK\r\nPK\5\6" + bytes(8) + bytes([at]) + bytes(9), at == 3) for at in (3, 4)),
-    (b"\0\r\n", False), (b"\0\r\n\n", False), (b"\0\r", False),
-    (b"\x01gr\xf6\xdfe\x1c\x03\r\n\x1a", False), ("a\r\n".encode("utf-16"), False)])
+@pytest.mark.parametrize(
+    ("content", "is_damaged"),
+    [
+        (b"\6\7\10\13\16\32\r" * 16 + b"\r\n", True),
+        (b"\6\7\10\13\16\32\r\r\n" * 4, True),
+        (b"\6\7\10\13\16\32\r\n" * 16, False),
+        (b"\0\x06\x07\x08\x12\x9c\r \r\n" * 16, False),
+        (gzip.compress(b"a\n", 0, mtime=0).replace(b"\n", b"\r\n"), True),
+        (gzip.compress(b"a\r\n", 0, mtime=0), False),
+        *((b"%%PDF-1\r\n%%\r\n%%\r\nxref\r\nstartxref %d %%%%EOF" % at, at == 11) for at in (11, 14)),
+        *((b"PK\r\nPK\5\6" + bytes(8) + bytes([at]) + bytes(9), at == 3) for at in (3, 4)),
+        (b"\0\r\n", False),
+        (b"\0\r\n\n", False),
+        (b"\0\r", False),
+        (b"\x01gr\xf6\xdfe\x1c\x03\r\n\x1a", False),
+        ("a\r\n".encode("utf-16"), False),
+    ],
+)
 def test_a_converted_binary_file_is_recognized_wherever_it_is_split(content, is_damaged):
     for at in range(len(content)):
         detector = ConversionDetector()

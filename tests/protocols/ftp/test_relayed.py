@@ -52,8 +52,10 @@ def test_a_port_is_released_by_the_next_request_and_by_abor(node):
         reserved.bind((HOST, 0))
         port, usual = reserved.getsockname()[1], node._ftp.passive_ports
         node.set_ftp(passive_ports=f"{port}-{port}")
-        with (connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as one,
-              connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as other):
+        with (
+            connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as one,
+            connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as other,
+        ):
             node.set_ftp(passive_ports=usual)
             assert one.codes("EPSV", "EPSV") == [229, 229]
             assert other.ask("EPSV") == "425 No passive port is free; try again."

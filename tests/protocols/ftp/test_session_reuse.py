@@ -35,9 +35,15 @@ def uploads(ftp, *reuses):
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-@pytest.mark.parametrize(("gateway", "waives", "codes", "questions"), [
-    ("", "", [226, 226, 226, 226], 0), ("lenient", "", [226, 226, 522, 226], 1),
-    ("strict", "", [522, 226, 522, 226], 2), ("strict", EXEMPT, [226, 226, 226, 226], 1)])
+@pytest.mark.parametrize(
+    ("gateway", "waives", "codes", "questions"),
+    [
+        ("", "", [226, 226, 226, 226], 0),
+        ("lenient", "", [226, 226, 522, 226], 1),
+        ("strict", "", [522, 226, 522, 226], 2),
+        ("strict", EXEMPT, [226, 226, 226, 226], 1),
+    ],
+)
 def test_the_gateway_of_a_login_decides_what_must_be_resumed(node, version, gateway, waives, codes, questions):
     before = len(node.ops("ftp.session_reuse"))
     with through(node, gateway, waives, version=version) as ftp:
@@ -71,8 +77,10 @@ def test_the_tls_session_of_a_data_connection_does_not_count_as_that_of_the_logi
 
 
 def test_a_client_that_must_repeat_its_hello_can_resume_but_obtains_no_session(tmp_path):
-    changes = ("from raftmft.protocols.ftp.contexts import SessionTls as T; new = T.new_context\n"
-               "T.new_context = lambda self: (one := new(self)).set_ecdh_curve('secp521r1') or one")
+    changes = (
+        "from raftmft.protocols.ftp.contexts import SessionTls as T; new = T.new_context\n"
+        "T.new_context = lambda self: (one := new(self)).set_ecdh_curve('secp521r1') or one"
+    )
     with FakeNode(tmp_path, ftp={"lenient_gateways": ["lenient"]}, changes=changes) as node:
         with through(node, "lenient") as ftp, ftp.transfercmd("NLST") as data:
             while data.recv(4096):
@@ -95,13 +103,19 @@ def test_the_waiver_for_parallel_logins_ends_when_the_client_resumes_again(node)
         assert uploads(ftp, False, True, False) == [226, 226, 522]
 
 
-@pytest.mark.parametrize(("changes", "with_tls_1_2", "if_required"), [
-    ("from raftmft.protocols.ftp.contexts import SessionTls; SessionTls.has_expired = True", 226, 421),
-    ("from raftmft.protocols import tls_tickets; tls_tickets.openssl = lambda: None", 522, 522)])
+@pytest.mark.parametrize(
+    ("changes", "with_tls_1_2", "if_required"),
+    [
+        ("from raftmft.protocols.ftp.contexts import SessionTls; SessionTls.has_expired = True", 226, 421),
+        ("from raftmft.protocols import tls_tickets; tls_tickets.openssl = lambda: None", 522, 522),
+    ],
+)
 def test_a_client_without_a_valid_ticket_is_refused_only_if_reuse_is_required(
-        tmp_path, changes, with_tls_1_2, if_required):
-    with FakeNode(tmp_path, ftp={"lenient_gateways": ["lenient"]}, changes=changes,
-                  timings={"ftp_parallel_login_s": 0}) as node:
+    tmp_path, changes, with_tls_1_2, if_required
+):
+    with FakeNode(
+        tmp_path, ftp={"lenient_gateways": ["lenient"]}, changes=changes, timings={"ftp_parallel_login_s": 0}
+    ) as node:
         with through(node, "lenient") as ftp:
             assert uploads(ftp, True, False) == [226, 226]
         with through(node, "lenient", version=ssl.TLSVersion.TLSv1_2) as ftp:

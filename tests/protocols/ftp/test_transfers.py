@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 def test_without_type_a_file_is_stored_and_sent_unchanged(node, ftp, content):
     assert ftp.put("STOR  größe 1 ", content) == f"226 Stored {len(content)} bytes"
     assert node.content(" größe 1 ") == ftp.get("RETR  größe 1 ") == content
-    assert ftp.get("RETR  größe 1 ", len(content) // 2) == content[len(content) // 2:]
+    assert ftp.get("RETR  größe 1 ", len(content) // 2) == content[len(content) // 2 :]
     assert ftp.ask("HASH  größe 1 ").split(" ", 3)[3] == f"{hashlib.sha256(content).hexdigest()}  größe 1 "
 
 
@@ -49,7 +49,7 @@ def test_an_upload_without_close_notify_leaves_a_partial_that_is_continued(node,
     assert ftp.cut(f"STOR {name}", BIG[:1_500_000]).startswith("426 The transfer is incomplete: the data connection ")
     assert (node.has(name), ftp.size(name), name in ftp.nlst()) == (False, 1_499_999, False)
     ftp.sendcmd("TYPE I")
-    assert ftp.put(f"{command} {name}", BIG[rest or 1_499_999:], rest).startswith("226")
+    assert ftp.put(f"{command} {name}", BIG[rest or 1_499_999 :], rest).startswith("226")
     assert node.content(name) == BIG
 
 
@@ -139,7 +139,12 @@ def test_listings(node, ftp):
     assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 =x=FF=\r\nd/\xc3\xbc.txt\r\n"
     ftp.cwd("d")
     assert [ftp.nlst(pattern) for pattern in ("*.csv", "[b].csv", "../d/?.txt", ".*", "*.no")] == [
-        ["[b].csv", "a.csv"], ["[b].csv"], ["../d/ü.txt"], [".hidden"], []]
+        ["[b].csv", "a.csv"],
+        ["[b].csv"],
+        ["../d/ü.txt"],
+        [".hidden"],
+        [],
+    ]
     line = "-rw-------    1 anna     anna            3 Sep  9  2001 a.csv"
     assert ftp.get("LIST a.csv") == ftp.get("NLST -l a*") == f"{line}\r\n".encode()
     assert [len(ftp.get(command).splitlines()) for command in ("LIST", "LIST -la", "MLSD")] == [4, 5, 5]
@@ -161,8 +166,12 @@ def test_modification_times_can_be_set_and_listings_sorted_by_them(node, ftp):
     ftp.cwd(ftp.mkd("timed"))
     for name in ("a", "b", "c", "20200101000000 c"):
         ftp.put(f"STOR {name}", b"")
-    assert ftp.codes("MDTM 20020101000000 a", "SITE UTIME 200301010000 b", "MDTM 20021301000000 a",
-                     "SITE UTIME c 20090101000000 20010101000000 20090101000000 UTC") == [213, 200, 501, 200]
+    assert ftp.codes(
+        "MDTM 20020101000000 a",
+        "SITE UTIME 200301010000 b",
+        "MDTM 20021301000000 a",
+        "SITE UTIME c 20090101000000 20010101000000 20090101000000 UTC",
+    ) == [213, 200, 501, 200]
     assert ftp.ask("MDTM 20200101000000 c")[4:].isdigit()
     assert ["".join(ftp.nlst(given)) for given in ("-t ?", "-rt ?", "-r {a,c}")] == ["bac", "cab", "ca"]
     assert ftp.nlst("-F /time?") == ["/timed/"] and ftp.codes("STAT " + "{a,b}" * 6) == [501]

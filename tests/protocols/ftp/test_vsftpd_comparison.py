@@ -22,14 +22,26 @@ RMD d|DELE b|DELE b|DELE
 PASV|EPSV|EPSV 3|PORT 127,0,0,1,0,25|PORT nonsense|EPSV ALL|PASV|QUIT
 """
 INTENDED = [  # the command, vsftpd's code, and ours; docs/partners/ftps.md describes those that matter
-    ("NOOP", 530, 200), ("SYST", 530, 215),  # harmless before the login
+    ("NOOP", 530, 200),
+    ("SYST", 530, 215),  # harmless before the login
     ("ACCT a", 502, 202),  # mainframes send it by default
-    ("CCC", 500, 534), ("CLNT a", 500, 200), ("TYPE E", 500, 504), ("ABOR", 225, 226),
-    ("STOR d", 553, 550), ("STOR missing/a", 553, 550),  # 553 means here that the name is not allowed
-    ("MDTM d", 550, 213), ("MFMT 20010101000000 a", 500, 213), ("HASH a", 500, 213), ("MLST a", 500, 250),
+    ("CCC", 500, 534),
+    ("CLNT a", 500, 200),
+    ("TYPE E", 500, 504),
+    ("ABOR", 225, 226),
+    ("STOR d", 553, 550),
+    ("STOR missing/a", 553, 550),  # 553 means here that the name is not allowed
+    ("MDTM d", 550, 213),
+    ("MFMT 20010101000000 a", 500, 213),
+    ("HASH a", 500, 213),
+    ("MLST a", 500, 250),
     ("MLSD", 500, 226),
-    ("RETR a", 226, 554), ("STOR a", 226, 554),  # beyond the end of the file, where vsftpd would leave a hole
-    ("REST x", 350, 501), ("LIST missing", 226, 550), ("DELE", 550, 501), ("PORT nonsense", 500, 501),
+    ("RETR a", 226, 554),
+    ("STOR a", 226, 554),  # beyond the end of the file, where vsftpd would leave a hole
+    ("REST x", 350, 501),
+    ("LIST missing", 226, 550),
+    ("DELE", 550, 501),
+    ("PORT nonsense", 500, 501),
     ("PASV", 550, 503),  # after EPSV ALL
 ]
 

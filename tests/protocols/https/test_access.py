@@ -27,13 +27,22 @@ def basic(raw):
     return "Basic " + base64.b64encode(raw).decode()
 
 
-@pytest.mark.parametrize(("header", "expected"), [
-    (basic("jörg:pä:ss".encode()), ("password", "jörg", "pä:ss")),
-    (basic("jörg:pä:ss".encode("latin-1")), ("password", "jörg", "pä:ss")),
-    (basic("jo\u0308rg:".encode()), ("password", "jörg", "")),
-    (basic(f"ann:{KEY}".encode()), ("api-key", "ann", KEY)), (basic(f"{KEY}:".encode()), ("api-key", "", KEY)),
-    (f"bearer  {KEY}", ("api-key", "", KEY)),
-    ("Bearer", None), ("Basic !", None), (basic(b"no colon"), None), ("Digest a", None), (basic(b":" * 2000), None)])
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        (basic("jörg:pä:ss".encode()), ("password", "jörg", "pä:ss")),
+        (basic("jörg:pä:ss".encode("latin-1")), ("password", "jörg", "pä:ss")),
+        (basic("jo\u0308rg:".encode()), ("password", "jörg", "")),
+        (basic(f"ann:{KEY}".encode()), ("api-key", "ann", KEY)),
+        (basic(f"{KEY}:".encode()), ("api-key", "", KEY)),
+        (f"bearer  {KEY}", ("api-key", "", KEY)),
+        ("Bearer", None),
+        ("Basic !", None),
+        (basic(b"no colon"), None),
+        ("Digest a", None),
+        (basic(b":" * 2000), None),
+    ],
+)
 def test_each_form_of_the_authorization_header_is_parsed(header, expected):
     assert parse_authorization(header) == (expected and Credential(*expected))
 
@@ -78,6 +87,7 @@ class Site:
 
     async def session(self, *arguments, **options):
         """Serves a request, and returns its session or the status of its refusal."""
+
         async def work(files):
             return files.user.id
 
@@ -220,5 +230,5 @@ async def test_an_upload_over_a_file_that_another_request_removes_fails(site, li
             assert await site.read(b"/a") == b"1" * 9
             await site.access.serve(FakeRequest(), lambda files: files.remove(b"/a"))
         finish.set()
-        failure, = await asyncio.gather(task, return_exceptions=True)
+        (failure,) = await asyncio.gather(task, return_exceptions=True)
         assert isinstance(failure, Refused) == (data == b"2")

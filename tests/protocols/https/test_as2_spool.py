@@ -23,7 +23,7 @@ def test_content_can_be_read_twice_and_has_no_name(tmp_path, size: int) -> None:
     content, step = os.urandom(size), 700_001
     with closing(Spool(str(tmp_path))) as spool:
         for start in range(0, size, step):
-            spool.write(content[start:start + step])
+            spool.write(content[start : start + step])
         assert content_of(spool) == content_of(spool) == content
         assert (spool.size, os.listdir(tmp_path)) == (size, [])
 

@@ -67,14 +67,26 @@ def site():
 
 def test_the_client_is_the_last_forwarded_address_that_is_not_a_trusted_proxy(site):
     def client_of(*values):
-        connection.sendall(request("GET /", LOGIN, "Forwarded: for=127.0.0.9", "X-Real-IP: 127.0.0.9",
-                                   *(f"X-Forwarded-For: {value}" for value in values)))
+        connection.sendall(
+            request(
+                "GET /",
+                LOGIN,
+                "Forwarded: for=127.0.0.9",
+                "X-Real-IP: 127.0.0.9",
+                *(f"X-Forwarded-For: {value}" for value in values),
+            )
+        )
         response = answer(connection)
         return response.body.decode() if response.status == 200 else response.status
 
     with site.connect() as connection:
-        for values in (["127.0.0.5"], ["127.0.0.9, 127.0.0.5"], ["junk", "127.0.0.5:80"], ["::ffff:127.0.0.5"],
-                       [f"127.0.0.9,127.0.0.5, {PROXY}"]):
+        for values in (
+            ["127.0.0.5"],
+            ["127.0.0.9, 127.0.0.5"],
+            ["junk", "127.0.0.5:80"],
+            ["::ffff:127.0.0.5"],
+            [f"127.0.0.9,127.0.0.5, {PROXY}"],
+        ):
             assert client_of(*values) == "127.0.0.5"
         assert (client_of("::1"), client_of(PROXY), client_of()) == ("[::1]", PROXY, "127.0.0.1")
         assert client_of("127.0.0.9, unknown") == client_of("") == 400
@@ -121,8 +133,9 @@ def test_urllib_answers_the_challenge_but_never_with_a_file_that_it_has_already_
     monkeypatch.setattr(site.server.timings, "first_chunk_wait_s", 1000)
     url, basic = f"https://127.0.0.1:{site.port}/a", urllib.request.HTTPBasicAuthHandler()
     basic.add_password("test", url, "a", "b")
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), basic,
-                                         urllib.request.HTTPSHandler(context=certificates()[0]))
+    opener = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), basic, urllib.request.HTTPSHandler(context=certificates()[0])
+    )
     assert put(bytes(9_000_000)) == put(io.BytesIO()) == put(b"") == 200
     with pytest.raises(urllib.request.HTTPError, match="400") as refusal:
         put(io.BytesIO(b"content"))
@@ -148,8 +161,9 @@ def test_a_challenged_stream_cannot_be_repeated_with_a_length_of_zero(site):
     assert statuses(*proxied, empty(LOGIN, forwarded)) == [401, 200, 200]
 
 
-@pytest.mark.parametrize("headers", [
-    ("Expect: 100-continue", "Connection: keep-alive"), (f"X-Forwarded-For: {PROXY}",)])
+@pytest.mark.parametrize(
+    "headers", [("Expect: 100-continue", "Connection: keep-alive"), (f"X-Forwarded-For: {PROXY}",)]
+)
 def test_mono_is_challenged_only_after_its_body(site, headers):
     with site.connect() as connection:
         for login, status in (((), 401), ((LOGIN,), 200)):  # an early challenge would end the connection
@@ -158,8 +172,11 @@ def test_mono_is_challenged_only_after_its_body(site, headers):
 
 
 async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
-    links = SimpleNamespace(handle=lambda *_: None, connected=lambda: ["other"],
-                            request=lambda member, _, arguments, timeout_s: other._answer(member, arguments))
+    links = SimpleNamespace(
+        handle=lambda *_: None,
+        connected=lambda: ["other"],
+        request=lambda member, _, arguments, timeout_s: other._answer(member, arguments),
+    )
     own, other = Challenges(links), Challenges(links)
     for has_content in (False, True):
         await own._note(None, m.NoteChallenge(b"key", not has_content))
@@ -168,10 +185,14 @@ async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
         assert [await own._take(None, m.TakeChallenge(b"key")) for _ in range(2)] == [has_content, False]
 
 
-@pytest.mark.parametrize(("framing", "limit", "value", "reason"), [
-    ("Content-Length: 100000", "discard_limit_s", 0, "took too long"),
-    (f"Content-Length: {3 << 30}", "linger_s", 0, "larger than 2 GiB"),
-    ("Transfer-Encoding: chunked", "MAX_DISCARDED_BYTES", 5000, "larger than")])
+@pytest.mark.parametrize(
+    ("framing", "limit", "value", "reason"),
+    [
+        ("Content-Length: 100000", "discard_limit_s", 0, "took too long"),
+        (f"Content-Length: {3 << 30}", "linger_s", 0, "larger than 2 GiB"),
+        ("Transfer-Encoding: chunked", "MAX_DISCARDED_BYTES", 5000, "larger than"),
+    ],
+)
 def test_an_anonymous_body_is_bounded_and_its_end_is_reported(site, monkeypatch, framing, limit, value, reason):
     monkeypatch.setattr(limits if limit.isupper() else site.server.timings, limit, value)
     with site.connect() as connection:

@@ -67,9 +67,16 @@ def site():
     async def header(request):
         return Response(200, b"", {"x-name": request.query["name"]})
 
-    router = Router([Route("GET", "/files{path}", echo), Route("GET", "/s/{token}/files{path}", echo),
-                     Route("PUT", "/put", put), Route("GET", "/get", download), Route("POST", "/form", form),
-                     Route("GET", "/header", header)])
+    router = Router(
+        [
+            Route("GET", "/files{path}", echo),
+            Route("GET", "/s/{token}/files{path}", echo),
+            Route("PUT", "/put", put),
+            Route("GET", "/get", download),
+            Route("POST", "/form", form),
+            Route("GET", "/header", header),
+        ]
+    )
     with serving(lambda request: router.handler_of(request)(request)) as served:
         served.events, served.downloads = events, downloads
         yield served
@@ -79,10 +86,17 @@ def test_requests_share_a_connection_and_may_be_pipelined(site):
     content = os.urandom(1_000_003)
     chunked = b"".join(b"%x\r\n%s\r\n" % (len(part), part) for part in (content[:7], content[7:], b""))
     with site.connect() as connection:
-        connection.sendall(request("PUT /put", f"Content-Length: {len(content)}") + content
-                           + request("PUT /put", "Transfer-Encoding: chunked") + chunked + b"\r\n"
-                           + request("GET /files/unread", "Content-Length: 5") + b"GET /" + request("HEAD /files/head")
-                           + request("GET /files/last", "Connection: close"))
+        connection.sendall(
+            request("PUT /put", f"Content-Length: {len(content)}")
+            + content
+            + request("PUT /put", "Transfer-Encoding: chunked")
+            + chunked
+            + b"\r\n"
+            + request("GET /files/unread", "Content-Length: 5")
+            + b"GET /"
+            + request("HEAD /files/head")
+            + request("GET /files/last", "Connection: close")
+        )
         received = rest_of(connection)
     assert received.count(b"HTTP/1.1 200 OK") == 5 and b'"/head"' not in received and b'"/last"' in received
     assert received.count(hashlib.sha256(content).hexdigest().encode()) == 2
@@ -90,32 +104,54 @@ def test_requests_share_a_connection_and_may_be_pipelined(site):
     assert len(site.reported) == 1, "the node is told once that the connection no longer waits"
 
 
-@pytest.mark.parametrize(("target", "rest"), [
-    ("/files", "/"), ("/files/a%20b+c/", "/a b+c/"), ("/files/%ff\xc3\xa4", "/\xff\xc3\xa4"),
-    ("/files/%252e%252e", "/%2e%2e"), ("/files/..a/b..?x=../", "/..a/b.."), ("https://files.example/files/a", "/a"),
-    ("/s/abc-_/files/a", "/a")])
+@pytest.mark.parametrize(
+    ("target", "rest"),
+    [
+        ("/files", "/"),
+        ("/files/a%20b+c/", "/a b+c/"),
+        ("/files/%ff\xc3\xa4", "/\xff\xc3\xa4"),
+        ("/files/%252e%252e", "/%2e%2e"),
+        ("/files/..a/b..?x=../", "/..a/b.."),
+        ("https://files.example/files/a", "/a"),
+        ("/s/abc-_/files/a", "/a"),
+    ],
+)
 def test_a_path_is_decoded_exactly_once(site, target, rest):
     assert json.loads(ask(site, request(f"GET {target}")).body)["rest"] == rest
 
 
-@pytest.mark.parametrize(("data", "status"), [
-    *((request(f"GET /files/{path}"), 400) for path in ("..", "a/%2e%2E/b", "a/.%2e", "a%2Fb", "a%00", "./a", "a b")),
-    (request("GET /filesystem"), 404), (request("GET /s/../files/a"), 404), (request("GET /files{path}"), 404),
-    (request("DELETE /put"), 405), (request("OPTIONS *"), 400), (b"GET / HTTP/1.1\r\n\r\n", 400),
-    (request("GET /" + "a" * limits.MAX_TARGET_BYTES), 414), (b"GET /" + b"a" * limits.MAX_HEAD_BYTES, 414),
-    (request("GET /files", "X: " + "a" * limits.MAX_HEAD_BYTES), 431),
-    (request("GET /files", *["X: a"] * limits.MAX_HEADERS), 431),
-    (request("GET /header?" + "a&" * limits.MAX_QUERY_FIELDS), 400),
-    (request("PUT /put", "Content-Length: 5", "Transfer-Encoding: chunked"), 400),
-    (request("PUT /put", "Content-Length: 5", "Content-Length: 6"), 400),
-    (request("PUT /put", "Content-Length: -1"), 400), (request("PUT /put", "Transfer-Encoding: gzip"), 501),
-    (request("PUT /put", "Transfer-Encoding: chunked") + b"zz\r\n", 400),
-    (request("PUT /put", "Transfer-Encoding: chunked") + b"1;" + b"a" * 9000, 400),
-    (request("GET /files", "Authorization: a", "Authorization: b"), 400),
-    (b"GET /files HTTP/1.1\r\nHost: a/b\r\n\r\n", 400), (b"GET /files HTTP/2.0\r\nHost: a\r\n\r\n", 505),
-    (request("POST /form", "X-Raftmft-Client: 1", f"Content-Length: {limits.MAX_JSON_BYTES + 1}"), 413),
-    (request("GET /header?name=a%0d%0aset-cookie:%20b"), 500),
-], ids=lambda value: str(value)[:60])
+@pytest.mark.parametrize(
+    ("data", "status"),
+    [
+        *(
+            (request(f"GET /files/{path}"), 400)
+            for path in ("..", "a/%2e%2E/b", "a/.%2e", "a%2Fb", "a%00", "./a", "a b")
+        ),
+        (request("GET /filesystem"), 404),
+        (request("GET /s/../files/a"), 404),
+        (request("GET /files{path}"), 404),
+        (request("DELETE /put"), 405),
+        (request("OPTIONS *"), 400),
+        (b"GET / HTTP/1.1\r\n\r\n", 400),
+        (request("GET /" + "a" * limits.MAX_TARGET_BYTES), 414),
+        (b"GET /" + b"a" * limits.MAX_HEAD_BYTES, 414),
+        (request("GET /files", "X: " + "a" * limits.MAX_HEAD_BYTES), 431),
+        (request("GET /files", *["X: a"] * limits.MAX_HEADERS), 431),
+        (request("GET /header?" + "a&" * limits.MAX_QUERY_FIELDS), 400),
+        (request("PUT /put", "Content-Length: 5", "Transfer-Encoding: chunked"), 400),
+        (request("PUT /put", "Content-Length: 5", "Content-Length: 6"), 400),
+        (request("PUT /put", "Content-Length: -1"), 400),
+        (request("PUT /put", "Transfer-Encoding: gzip"), 501),
+        (request("PUT /put", "Transfer-Encoding: chunked") + b"zz\r\n", 400),
+        (request("PUT /put", "Transfer-Encoding: chunked") + b"1;" + b"a" * 9000, 400),
+        (request("GET /files", "Authorization: a", "Authorization: b"), 400),
+        (b"GET /files HTTP/1.1\r\nHost: a/b\r\n\r\n", 400),
+        (b"GET /files HTTP/2.0\r\nHost: a\r\n\r\n", 505),
+        (request("POST /form", "X-Raftmft-Client: 1", f"Content-Length: {limits.MAX_JSON_BYTES + 1}"), 413),
+        (request("GET /header?name=a%0d%0aset-cookie:%20b"), 500),
+    ],
+    ids=lambda value: str(value)[:60],
+)
 def test_a_bad_request_gets_a_json_error_and_no_cookie(site, data, status):
     response = ask(site, data)
     assert (response.status, response.getheader("set-cookie")) == (status, None)
@@ -128,20 +164,35 @@ def test_plain_http_is_told_to_use_https(site):
         assert b"https://" in answer(connection).body
 
 
-@pytest.mark.parametrize(("body", "problem"), [
-    ('{"name": "a", "count": null, "tags": ["b"]}', ""), ("[", "JSON object"), ("[" * 60_000, "JSON object"),
-    ("{}", "name is required"), ('{"name": 1}', "must be text"), ('{"name": "\\ud800"}', "must be text"),
-    ('{"name": "a", "count": true}', "whole number"), ('{"name": "a", "tags": [1]}', "list of texts"),
-    ('{"name": "a", "\\ud800": 1}', "no field")], ids=lambda value: value[:40])
+@pytest.mark.parametrize(
+    ("body", "problem"),
+    [
+        ('{"name": "a", "count": null, "tags": ["b"]}', ""),
+        ("[", "JSON object"),
+        ("[" * 60_000, "JSON object"),
+        ("{}", "name is required"),
+        ('{"name": 1}', "must be text"),
+        ('{"name": "\\ud800"}', "must be text"),
+        ('{"name": "a", "count": true}', "whole number"),
+        ('{"name": "a", "tags": [1]}', "list of texts"),
+        ('{"name": "a", "\\ud800": 1}', "no field"),
+    ],
+    ids=lambda value: value[:40],
+)
 def test_the_types_in_a_json_body_are_validated(site, body, problem):
     response = ask(site, request("POST /form", "X-Raftmft-Client: 1", f"Content-Length: {len(body)}") + body.encode())
     assert response.status == (400 if problem else 200) and problem in response.body.decode()
 
 
-@pytest.mark.parametrize(("headers", "status"), [
-    ([], 403), (["X-Raftmft-Client: 1", "Sec-Fetch-Site: same-site"], 403),
-    (["X-Raftmft-Client: 1", "Origin: https://other.example"], 403),
-    (["X-Raftmft-Client: 1", "Origin: https://files.example"], 200)])
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ([], 403),
+        (["X-Raftmft-Client: 1", "Sec-Fetch-Site: same-site"], 403),
+        (["X-Raftmft-Client: 1", "Origin: https://other.example"], 403),
+        (["X-Raftmft-Client: 1", "Origin: https://files.example"], 200),
+    ],
+)
 def test_another_site_cannot_make_a_browser_change_anything(site, headers, status):
     assert ask(site, request("POST /form", "Content-Length: 12", *headers) + b'{"name": ""}').status == status
 

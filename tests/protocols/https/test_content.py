@@ -26,10 +26,16 @@ def b64(data):
 
 def test_checksums_are_read_as_clients_write_them():
     for name, value in [
-            ("content-md5", b64(MD5)), ("content-md5", MD5.hex().upper()), ("digest", f"SHA={b64(SHA1)}"),
-            ("content-digest", f"unixsum=:AAA=:, sha-256=:{b64(SHA256)}:;a=1"), ("digest", "adler32=024d0127"),
-            ("upload-checksum", f"sha256 {b64(SHA256.hex().encode())}"), ("oc-checksum", f"SHA1:{SHA1.hex()}"),
-            ("x-amz-checksum-crc32", "NSRBwg=="), ("x-checksum-sha256", SHA256.hex())]:
+        ("content-md5", b64(MD5)),
+        ("content-md5", MD5.hex().upper()),
+        ("digest", f"SHA={b64(SHA1)}"),
+        ("content-digest", f"unixsum=:AAA=:, sha-256=:{b64(SHA256)}:;a=1"),
+        ("digest", "adler32=024d0127"),
+        ("upload-checksum", f"sha256 {b64(SHA256.hex().encode())}"),
+        ("oc-checksum", f"SHA1:{SHA1.hex()}"),
+        ("x-amz-checksum-crc32", "NSRBwg=="),
+        ("x-checksum-sha256", SHA256.hex()),
+    ]:
         (checksum,) = parse_checksums({name: value})
         hashes = Hashes([checksum.algorithm])
         assert hashes.unmatched([checksum])
@@ -55,7 +61,7 @@ def part(parameters, content=b"x"):
 
 
 def read_form(body, step=1 << 17):
-    pieces = (body[start:start + step] for start in range(0, len(body), step))
+    pieces = (body[start : start + step] for start in range(0, len(body), step))
 
     async def read_body():
         return memoryview(next(pieces, b""))
@@ -82,16 +88,26 @@ def test_a_form_gives_its_file_however_it_is_split(content):
 
 def test_file_names_are_read_as_clients_write_them():
     for parameters, name in [
-            ('filename="à;%22.txt"', 'à;".txt'), (r'filename="C:\in\a.txt"', "a.txt"), ('filename="../a"', "a"),
-            (f'filename="=?utf-8?B?{b64("ü".encode())}?="', "ü"), ("filename=u; filename*=utf-8''%C3%BC", "ü")]:
+        ('filename="à;%22.txt"', 'à;".txt'),
+        (r'filename="C:\in\a.txt"', "a.txt"),
+        ('filename="../a"', "a"),
+        (f'filename="=?utf-8?B?{b64("ü".encode())}?="', "ü"),
+        ("filename=u; filename*=utf-8''%C3%BC", "ü"),
+    ]:
         assert read_form(part(parameters) + END)[0] == name.encode()
 
 
 def test_a_form_that_is_cut_or_ambiguous_never_ends_its_file():
-    for body in [*((FILE + END)[:size] for size in range(len(FILE + END) - 2)), FILE + FILE + END, part("name=a") + END,
-                 FILE + part("name=a\r\nContent-Type: multipart/mixed") + END,
-                 FILE + END + b"rest of the file\r\n" + END, FILE + b"--edges\r\n\r\nrest of the file\r\n" + END,
-                 FILE + part("name=a", bytes(forms.MAX_ENVELOPE_BYTES)) + END, FILE + part('filename=""') + END]:
+    for body in [
+        *((FILE + END)[:size] for size in range(len(FILE + END) - 2)),
+        FILE + FILE + END,
+        part("name=a") + END,
+        FILE + part("name=a\r\nContent-Type: multipart/mixed") + END,
+        FILE + END + b"rest of the file\r\n" + END,
+        FILE + b"--edges\r\n\r\nrest of the file\r\n" + END,
+        FILE + part("name=a", bytes(forms.MAX_ENVELOPE_BYTES)) + END,
+        FILE + part('filename=""') + END,
+    ]:
         with pytest.raises(HttpError):
             read_form(body)
 
@@ -114,20 +130,57 @@ def is_accepted(request):
 
 
 def test_unsupported_parameters_and_headers_that_would_change_an_upload_are_refused():
-    assert not [one for one in (
-        "?append", "?chunk=0", "?offset=3", "?partNumber=1", "?resumableTotalChunks=2", "?flowTotalSize=4",
-        "?overwite=false", "?no-clobber", "?overwrite=never", "?overwrite=0&overwrite", "?_method=DELETE", "?to=/b",
-        "?action=mkdir", "X-HTTP-Method-Override: PATCH", "Upload-Offset: 0", "Upload-Length: 4", "Upload-Complete: ?0",
-        "Content-Range: bytes 0-2/4", "Content-Range: bytes 0-3/4", "Content-Range: bytes */3", "Range: bytes=3-",
-        "Content-Encoding: aws-chunked", "X-Amz-Decoded-Content-Length: 1", "X-Amz-Copy-Source: /b",
-        "Content-Transfer-Encoding: base64", "Content-Type: application/offset+octet-stream") if is_accepted(put(one))]
+    assert not [
+        one
+        for one in (
+            "?append",
+            "?chunk=0",
+            "?offset=3",
+            "?partNumber=1",
+            "?resumableTotalChunks=2",
+            "?flowTotalSize=4",
+            "?overwite=false",
+            "?no-clobber",
+            "?overwrite=never",
+            "?overwrite=0&overwrite",
+            "?_method=DELETE",
+            "?to=/b",
+            "?action=mkdir",
+            "X-HTTP-Method-Override: PATCH",
+            "Upload-Offset: 0",
+            "Upload-Length: 4",
+            "Upload-Complete: ?0",
+            "Content-Range: bytes 0-2/4",
+            "Content-Range: bytes 0-3/4",
+            "Content-Range: bytes */3",
+            "Range: bytes=3-",
+            "Content-Encoding: aws-chunked",
+            "X-Amz-Decoded-Content-Length: 1",
+            "X-Amz-Copy-Source: /b",
+            "Content-Transfer-Encoding: base64",
+            "Content-Type: application/offset+octet-stream",
+        )
+        if is_accepted(put(one))
+    ]
 
 
 def test_harmless_extra_parameters_and_headers_are_accepted():
-    assert not [one for one in (
-        "?_=123&trace=a&api-version=2", "?append=false&offset=0", "?chunk=0&chunks=1", "?overwrite=True",
-        "Tus-Resumable: 1.0.0", "Upload-Complete: ?1", "Content-Range: bytes 0-2/3", "X-HTTP-Method-Override: PUT",
-        "X-File-Size: 3", "Content-Type: application/x-www-form-urlencoded") if not is_accepted(put(one))]
+    assert not [
+        one
+        for one in (
+            "?_=123&trace=a&api-version=2",
+            "?append=false&offset=0",
+            "?chunk=0&chunks=1",
+            "?overwrite=True",
+            "Tus-Resumable: 1.0.0",
+            "Upload-Complete: ?1",
+            "Content-Range: bytes 0-2/3",
+            "X-HTTP-Method-Override: PUT",
+            "X-File-Size: 3",
+            "Content-Type: application/x-www-form-urlencoded",
+        )
+        if not is_accepted(put(one))
+    ]
 
 
 def test_content_without_a_length_is_neither_dropped_nor_read_as_a_request():

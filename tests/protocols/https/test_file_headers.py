@@ -38,23 +38,53 @@ def status_of(headers):
         return error.status
 
 
-@pytest.mark.parametrize(("status", "headers"), [
-    (200, {"if-match": f'"a,b" , ,{TAG},'}), (200, {"if-match": "*"}), (412, {"if-match": f"W/{TAG}"}),
-    (412, {"if-match": '"01f"'}), (412, {"if-match": ""}), (400, {"if-match": "1f"}),
-    (400, {"if-match": f"{TAG} {TAG}"}), (400, {"if-none-match": ",".join([TAG] * (conditions.MAX_TAGS + 1))}),
-    (304, {"if-none-match": f"W/{TAG}"}), (304, {"if-none-match": "*"}), (200, {"if-none-match": '"20"'}),
-    (304, {"if-modified-since": AT}), (200, {"if-modified-since": BEFORE}), (200, {"if-modified-since": f"{AT}, {AT}"}),
-    (200, {"if-unmodified-since": AT}), (412, {"if-unmodified-since": BEFORE}), (200, {"if-unmodified-since": "no"}),
-    (200, {"if-match": TAG, "if-unmodified-since": BEFORE}), (200, {"if-none-match": '"20"', "if-modified-since": AT}),
-    (412, {"if-match": '"20"', "if-none-match": TAG})])
+@pytest.mark.parametrize(
+    ("status", "headers"),
+    [
+        (200, {"if-match": f'"a,b" , ,{TAG},'}),
+        (200, {"if-match": "*"}),
+        (412, {"if-match": f"W/{TAG}"}),
+        (412, {"if-match": '"01f"'}),
+        (412, {"if-match": ""}),
+        (400, {"if-match": "1f"}),
+        (400, {"if-match": f"{TAG} {TAG}"}),
+        (400, {"if-none-match": ",".join([TAG] * (conditions.MAX_TAGS + 1))}),
+        (304, {"if-none-match": f"W/{TAG}"}),
+        (304, {"if-none-match": "*"}),
+        (200, {"if-none-match": '"20"'}),
+        (304, {"if-modified-since": AT}),
+        (200, {"if-modified-since": BEFORE}),
+        (200, {"if-modified-since": f"{AT}, {AT}"}),
+        (200, {"if-unmodified-since": AT}),
+        (412, {"if-unmodified-since": BEFORE}),
+        (200, {"if-unmodified-since": "no"}),
+        (200, {"if-match": TAG, "if-unmodified-since": BEFORE}),
+        (200, {"if-none-match": '"20"', "if-modified-since": AT}),
+        (412, {"if-match": '"20"', "if-none-match": TAG}),
+    ],
+)
 def test_preconditions_are_evaluated_in_the_order_of_the_rfc(status, headers):
     assert status_of(headers) == status
 
 
-@pytest.mark.parametrize(("wanted", "expected"), [
-    ("bytes=0-0", (0, 1)), ("BYTES=9-", (9, 10)), ("bytes=-3", (7, 10)), ("bytes=-30", (0, 10)),
-    (f"bytes={'0' * 5000}2-{'9' * 5000}", (2, 10)), ("bytes=10-", 416), ("bytes=-0", 416), ("bytes=3-2", None),
-    ("bytes=0-1,3-4", None), ("bytes=-", None), ("lines=0-1", None), ("bytes=\xb2-", None)], ids=lambda x: str(x)[:16])
+@pytest.mark.parametrize(
+    ("wanted", "expected"),
+    [
+        ("bytes=0-0", (0, 1)),
+        ("BYTES=9-", (9, 10)),
+        ("bytes=-3", (7, 10)),
+        ("bytes=-30", (0, 10)),
+        (f"bytes={'0' * 5000}2-{'9' * 5000}", (2, 10)),
+        ("bytes=10-", 416),
+        ("bytes=-0", 416),
+        ("bytes=3-2", None),
+        ("bytes=0-1,3-4", None),
+        ("bytes=-", None),
+        ("lines=0-1", None),
+        ("bytes=\xb2-", None),
+    ],
+    ids=lambda x: str(x)[:16],
+)
 def test_one_range_is_served_and_anything_else_is_ignored(wanted, expected):
     try:
         assert conditions.range_of({"range": wanted}, VERSION, 10) == expected
@@ -100,7 +130,7 @@ def test_any_list_of_tags_is_read_or_refused(text):
 def test_any_date_is_read_or_ignored(seconds, at, noise):
     text = formatdate(seconds, usegmt=True)
     assert conditions.parse_date(text) == seconds
-    assert isinstance(conditions.parse_date(text[:at] + noise + text[at + len(noise):]), int | None)
+    assert isinstance(conditions.parse_date(text[:at] + noise + text[at + len(noise) :]), int | None)
 
 
 @fuzzed
@@ -117,8 +147,14 @@ def test_a_name_stays_one_parameter_of_its_header(name):
 
 
 @fuzzed
-@given(st.lists(names_of(b".", b" ", b"\\", b"C:", b"a", b"A", b"_", b" (2)", b"nul", b"\xff", "é".encode(),
-                         "e\u0301".encode()), max_size=8))
+@given(
+    st.lists(
+        names_of(
+            b".", b" ", b"\\", b"C:", b"a", b"A", b"_", b" (2)", b"nul", b"\xff", "é".encode(), "e\u0301".encode()
+        ),
+        max_size=8,
+    )
+)
 def test_entry_names_are_distinct_and_stay_in_their_directory_on_any_system(names):
     entry_names = zip_plan.EntryNames()
     given_names = [entry_names.add(name) for name in names]

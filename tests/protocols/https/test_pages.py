@@ -33,6 +33,7 @@ def getter(served):
             return types.SimpleNamespace(status=response.status, headers=response.headers, body=response.read())
         finally:
             connection.close()
+
     return get
 
 
@@ -61,9 +62,22 @@ def test_static_files_are_revalidated_and_nothing_else_is_served():
         assert script.headers["content-type"].startswith("text/javascript") and script.body
         assert get("/static/bundle.js", if_none_match=f'"x", W/{script.headers["etag"]}').status == 304
         assert get("/static/api.js", if_none_match=script.headers["etag"]).status == 200
-        for path in ("", "/", "/README.md", "/actions.js", "/texts.js", "/pages/users.js", "/../web/texts.js",
-                     "/%2e%2e/web/texts.js", "/..%2fweb/texts.js", "/shared/../texts.js", "/shared/%2e%2e/texts.js",
-                     "/shared/texts.js", "/vendor/uPlot.iife.min.js", "//etc/passwd"):
+        for path in (
+            "",
+            "/",
+            "/README.md",
+            "/actions.js",
+            "/texts.js",
+            "/pages/users.js",
+            "/../web/texts.js",
+            "/%2e%2e/web/texts.js",
+            "/..%2fweb/texts.js",
+            "/shared/../texts.js",
+            "/shared/%2e%2e/texts.js",
+            "/shared/texts.js",
+            "/vendor/uPlot.iife.min.js",
+            "//etc/passwd",
+        ):
             assert get(f"/static{path}").status in (400, 404), path
 
 
@@ -74,10 +88,20 @@ def test_every_file_that_the_client_refers_to_is_served_and_none_names_an_admini
     assert {"bundle.js"} < set(re.findall(r'"/static/([^"]+)"', content)) <= set(site.static)
 
 
-@pytest.mark.parametrize("image, media_type", [
-    (PNG, "image/png"), (b"\xff\xd8\xff\xe0", "image/jpeg"), (b"RIFF\n\0\0\0WEBPVP8 ", "image/webp"),
-    (SVG, "image/svg+xml"), (b'\xef\xbb\xbf\n<svg\nxmlns="http://www.w3.org/2000/svg"/>', "image/svg+xml"),
-    (b"<html><svg ></svg>", None), (b"GIF89a", None), (PNG + bytes(MAX_LOGO_BYTES), None)], ids=range(8))
+@pytest.mark.parametrize(
+    "image, media_type",
+    [
+        (PNG, "image/png"),
+        (b"\xff\xd8\xff\xe0", "image/jpeg"),
+        (b"RIFF\n\0\0\0WEBPVP8 ", "image/webp"),
+        (SVG, "image/svg+xml"),
+        (b'\xef\xbb\xbf\n<svg\nxmlns="http://www.w3.org/2000/svg"/>', "image/svg+xml"),
+        (b"<html><svg ></svg>", None),
+        (b"GIF89a", None),
+        (PNG + bytes(MAX_LOGO_BYTES), None),
+    ],
+    ids=range(8),
+)
 def test_the_type_of_a_logo_comes_from_its_content(world, image, media_type):
     outcome, info = world.apply(c.LogoSet(image)), world.machine.logo.info()
     assert (info and info.media_type) == media_type

@@ -44,8 +44,12 @@ def test_terrapin_strict_key_exchange_is_offered_and_vulnerable_ciphers_are_not(
 def test_terrapin_an_ignored_message_before_the_keys_ends_the_connection(node: FakeNode) -> None:
     def inject(conn: Any) -> None:
         conn.send_packet(MSG_IGNORE, String(b""))
-    is_refused(node, "Strict key exchange violation: unexpected packet type 2 received",
-               sending(MSG_NEWKEYS, inject, strict=True))
+
+    is_refused(
+        node,
+        "Strict key exchange violation: unexpected packet type 2 received",
+        sending(MSG_NEWKEYS, inject, strict=True),
+    )
 
 
 def test_terrapin_packet_counts_restart_with_the_keys(node: FakeNode) -> None:
@@ -53,10 +57,12 @@ def test_terrapin_packet_counts_restart_with_the_keys(node: FakeNode) -> None:
         connection = await node.connect(**CTR)
         assert connection._strict_kex
         connection.close()
+
     asyncio.run(main())
 
     def counts_on(conn: Any) -> None:
         conn._send_seq += 3  # as many as were sent before: what a client does that never reset it
+
     is_refused(node, "MAC verification failed", sending(MSG_SERVICE_REQUEST, counts_on, strict=True), **CTR)
 
 
@@ -64,6 +70,7 @@ def test_terrapin_packet_counts_restart_with_the_keys(node: FakeNode) -> None:
 def test_cve_2023_46445_extensions_are_not_taken_before_the_keys(node: FakeNode, strict: bool) -> None:
     def inject(conn: Any) -> None:
         conn.send_packet(MSG_EXT_INFO, UInt32(1), String("server-sig-algs"), String("ssh-rsa"))
+
     is_refused(node, "Unexpected ext_info received", sending(MSG_NEWKEYS, inject, strict=strict))
 
 
@@ -72,6 +79,7 @@ def test_cve_2023_46446_nobody_is_logged_in_before_the_keys(node: FakeNode, stri
     def inject(conn: Any) -> None:
         conn._kex_complete = True  # or the client would keep it back
         conn.send_packet(MSG_USERAUTH_REQUEST, *PASSWORD)
+
     is_refused(node, "Invalid request before key exchange was complete", sending(MSG_NEWKEYS, inject, strict=strict))
 
 
@@ -86,15 +94,33 @@ def test_cve_2018_7749_no_channel_without_a_login(node: FakeNode) -> None:
         conn._auth_complete = True  # or the client would keep it back
         conn.send_packet(MSG_CHANNEL_OPEN, String("session"), UInt32(0), UInt32(1 << 20), UInt32(32768))
         conn._auth_complete = False
-    is_refused(node, "Invalid request before authentication was complete",
-               sending(MSG_USERAUTH_REQUEST, inject, strict=True))
+
+    is_refused(
+        node, "Invalid request before authentication was complete", sending(MSG_USERAUTH_REQUEST, inject, strict=True)
+    )
 
 
 def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
     done = subprocess.run(
-        ["scp", "-O", "-P", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes", "-o",
-         f"UserKnownHostsFile={node.known_hosts}", "/etc/hostname", "anna@127.0.0.1:../../climbed"],
-        capture_output=True, timeout=60)
+        [
+            "scp",
+            "-O",
+            "-P",
+            str(node.port),
+            "-F",
+            "/dev/null",
+            "-i",
+            str(node.key_file),
+            "-o",
+            "BatchMode=yes",
+            "-o",
+            f"UserKnownHostsFile={node.known_hosts}",
+            "/etc/hostname",
+            "anna@127.0.0.1:../../climbed",
+        ],
+        capture_output=True,
+        timeout=60,
+    )
     assert done.returncode == 0, done.stderr
     assert node.content("climbed") == Path("/etc/hostname").read_bytes()
 
@@ -105,6 +131,7 @@ def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
                     assert await process.stdout.readexactly(1) == b"\0"
                     process.stdin.write(b"C0644 1 %s\n" % name)
                     assert await process.stdout.readexactly(1) in (b"\1", b"\2"), name
+
     asyncio.run(main())
     assert not node.has("fell")
 
@@ -114,4 +141,5 @@ def test_ghsa_qr67_a_user_name_is_not_treated_as_a_path(node: FakeNode) -> None:
         for name in ("../anna", "./anna", "anna/"):
             with pytest.raises(asyncssh.PermissionDenied):
                 await node.connect(username=name)
+
     asyncio.run(main())

@@ -12,21 +12,30 @@ from raftmft.core.identity.credentials.host_keys import COMPAT, ECDSA, ED25519, 
 from raftmft.protocols.ssh.mismatch import ways
 from tests.support.worker.fake_node import FakeNode, wait_for
 
-JSCH = {"kex": ["ecdh-sha2-nistp256", "diffie-hellman-group14-sha1"],
-        "keys": ["ssh-rsa", "ecdsa-sha2-nistp256"], "ciphers": ["aes128-ctr"], "macs": ["hmac-sha1", "hmac-sha2-256"]}
+JSCH = {
+    "kex": ["ecdh-sha2-nistp256", "diffie-hellman-group14-sha1"],
+    "keys": ["ssh-rsa", "ecdsa-sha2-nistp256"],
+    "ciphers": ["aes128-ctr"],
+    "macs": ["hmac-sha1", "hmac-sha2-256"],
+}
 OLD = {"kex": ["diffie-hellman-group14-sha1"], "keys": ["ssh-rsa"], "ciphers": ["aes128-ctr"], "macs": ["hmac-sha1"]}
 NEW = {"kex": ["curve25519-sha256"], "keys": ["ssh-ed25519"], "ciphers": ["aes128-gcm@openssh.com"], "macs": []}
 
 
-@pytest.mark.parametrize(("offered", "kinds", "present", "way"), [
-    (JSCH, (ED25519,), MODERN, "raftmft hostkey add ecdsa"),
-    (OLD, (ED25519, ECDSA, RSA), MODERN, "raftmft config set ssh.algorithms compat"),
-    (OLD, (ED25519,), MODERN, "raftmft hostkey add rsa and raftmft config set ssh.algorithms compat"),
-    (OLD, (ED25519,), COMPAT, "raftmft hostkey add rsa"),
-    (NEW, (ED25519, ECDSA), FIPS, "raftmft config set ssh.algorithms modern"),
-    ({**OLD, "ciphers": ["aes128-cbc"]}, (ED25519, ECDSA, RSA), MODERN, "")])
+@pytest.mark.parametrize(
+    ("offered", "kinds", "present", "way"),
+    [
+        (JSCH, (ED25519,), MODERN, "raftmft hostkey add ecdsa"),
+        (OLD, (ED25519, ECDSA, RSA), MODERN, "raftmft config set ssh.algorithms compat"),
+        (OLD, (ED25519,), MODERN, "raftmft hostkey add rsa and raftmft config set ssh.algorithms compat"),
+        (OLD, (ED25519,), COMPAT, "raftmft hostkey add rsa"),
+        (NEW, (ED25519, ECDSA), FIPS, "raftmft config set ssh.algorithms modern"),
+        ({**OLD, "ciphers": ["aes128-cbc"]}, (ED25519, ECDSA, RSA), MODERN, ""),
+    ],
+)
 def test_the_hint_names_the_change_that_would_admit_the_client(
-        offered: dict[str, list[str]], kinds: tuple[str, ...], present: str, way: str) -> None:
+    offered: dict[str, list[str]], kinds: tuple[str, ...], present: str, way: str
+) -> None:
     assert next(ways(**offered, kinds=kinds, present=present), "") == way
 
 
@@ -42,6 +51,7 @@ def test_repeated_mismatches_are_logged_once(tmp_path: Path, capfd: pytest.Captu
         # This client goes on without a host key in common; if the server has closed by then, it sees only a reset.
         with pytest.raises((asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError)):
             await node.connect(client_version="JSCH-0.1.54", known_hosts=None, **options)
+
     try:
         for _ in range(3):
             asyncio.run(refused(server_host_key_algs=["ecdsa-sha2-nistp256"]))

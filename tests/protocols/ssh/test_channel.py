@@ -57,14 +57,30 @@ async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) ->
             return False
 
         def session_requested(self) -> Any:
-            return channel(self.connection, asyncio.get_running_loop(), errors="strict", window=WINDOW,
-                           max_pktsize=32 << 10, **BINARY_CHANNEL), reader
+            return channel(
+                self.connection,
+                asyncio.get_running_loop(),
+                errors="strict",
+                window=WINDOW,
+                max_pktsize=32 << 10,
+                **BINARY_CHANNEL,
+            ), reader
 
-    acceptor = await asyncssh.listen("127.0.0.1", 0, server_factory=Server, line_editor=False, encoding=None,
-                                     server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")])
+    acceptor = await asyncssh.listen(
+        "127.0.0.1",
+        0,
+        server_factory=Server,
+        line_editor=False,
+        encoding=None,
+        server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
+    )
     data = (bytes(range(251)) * (total_bytes // 251 + 1))[:total_bytes]
-    async with acceptor, asyncssh.connect("127.0.0.1", acceptor.get_port(), known_hosts=None, config=None,
-                                          client_keys=None) as connection:
+    async with (
+        acceptor,
+        asyncssh.connect(
+            "127.0.0.1", acceptor.get_port(), known_hosts=None, config=None, client_keys=None
+        ) as connection,
+    ):
         stdin, _, _ = await connection.open_session(subsystem="any", encoding=None)
         for start in range(0, len(data), piece_bytes):
             stdin.write(data[start : start + piece_bytes])
@@ -73,8 +89,9 @@ async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) ->
     return reader, data
 
 
-@pytest.mark.parametrize(("piece_bytes", "total_bytes"), [
-    (32 << 10, SENT), (5000, SENT), (100, tiers.scaled(3 * WINDOW, SENT))])
+@pytest.mark.parametrize(
+    ("piece_bytes", "total_bytes"), [(32 << 10, SENT), (5000, SENT), (100, tiers.scaled(3 * WINDOW, SENT))]
+)
 def test_buffered_data_never_exceeds_the_window(piece_bytes: int, total_bytes: int) -> None:
     reader, data = asyncio.run(send(WindowedChannel, piece_bytes, total_bytes))
     assert bytes(reader.taken) == data

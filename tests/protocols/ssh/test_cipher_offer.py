@@ -33,9 +33,13 @@ def offer_to_silent_client(node: FakeNode, software: str) -> bytes:
 @pytest.mark.parametrize("profile", PROFILES)
 def test_the_offer_is_narrowed_only_to_listed_ciphers_that_are_as_strong(profile: str) -> None:
     allowed = [name.encode() for name in PROFILES[profile].encryption]
-    for listed, offered in [([b"other", b"aes128-ctr", GCM256, GCM128], [GCM128, GCM256]),
-                            ([b"aes192-ctr", GCM128, GCM256], [GCM256]), ([b"aes256-ctr", GCM128], allowed),
-                            ([b"other"], allowed), ([], allowed)]:
+    for listed, offered in [
+        ([b"other", b"aes128-ctr", GCM256, GCM128], [GCM128, GCM256]),
+        ([b"aes192-ctr", GCM128, GCM256], [GCM256]),
+        ([b"aes256-ctr", GCM128], allowed),
+        ([b"other"], allowed),
+        ([], allowed),
+    ]:
         assert ciphers_to_offer(allowed, listed, listed) == offered
     assert all(name in ciphers_to_offer(allowed, [name], [name]) for name in allowed)
     assert ciphers_to_offer(allowed, [GCM128], [b"aes128-ctr"]) == allowed
@@ -60,10 +64,13 @@ def test_a_client_that_claims_to_be_openssh_and_waits_gets_the_full_offer(node: 
                     is_complete: bool = conn._recv_version()
                 conn._kexinit_sent = False
                 return is_complete
+
             conn._recv_handler = receive_version
 
     async def main() -> None:
-        async with await node.connect(client_factory=Waiting, client_version="OpenSSH_9.2",
-                                      encryption_algs=["aes128-ctr", GCM128.decode()]) as connection:
+        async with await node.connect(
+            client_factory=Waiting, client_version="OpenSSH_9.2", encryption_algs=["aes128-ctr", GCM128.decode()]
+        ) as connection:
             assert connection.get_extra_info("send_cipher") == "aes128-ctr"
+
     asyncio.run(main())

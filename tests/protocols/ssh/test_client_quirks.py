@@ -37,6 +37,7 @@ def test_unsolicited_replies_are_ignored_up_to_a_limit(node: FakeNode) -> None:
         await sftp.stat("/")
         sftp.connection.send_packet(MSG_REQUEST_FAILURE)
         await asyncio.wait_for(sftp.connection.wait_closed(), 60)
+
     with node.disconnects("Too many unsolicited replies"):
         asyncio.run(main())
 
@@ -46,8 +47,9 @@ def connected(node: FakeNode, **options: Any) -> paramiko.SSHClient:
     """paramiko as its users call it."""
     client = paramiko.SSHClient()
     client.load_host_keys(str(node.known_hosts))
-    client.connect("127.0.0.1", node.port, "anna", allow_agent=False, timeout=60, banner_timeout=60, auth_timeout=60,
-                   **options)
+    client.connect(
+        "127.0.0.1", node.port, "anna", allow_agent=False, timeout=60, banner_timeout=60, auth_timeout=60, **options
+    )
     return client
 
 
@@ -79,24 +81,32 @@ def test_paramiko_logs_in_with_the_last_of_its_keys(node: FakeNode, home: Path) 
 
 def test_a_service_request_after_the_login_ends_the_connection(node: FakeNode) -> None:
     """After it, that is how a session that somebody else had begun was taken for the client's own (CVE-2023-46446)."""
+
     async def main() -> None:
         connection = await node.connect()
         connection.send_packet(MSG_SERVICE_REQUEST, String("ssh-userauth"))
         await asyncio.wait_for(connection.wait_closed(), 60)
+
     with node.disconnects("Unexpected service in service request"):
         asyncio.run(main())
 
 
-@pytest.mark.parametrize(("service", "count", "reason"), [
-    ("ssh-connection", 1, "Unexpected service in service request"),
-    ("ssh-userauth", MAX_SERVICE_REQUESTS + 1, "Too many service requests")])
+@pytest.mark.parametrize(
+    ("service", "count", "reason"),
+    [
+        ("ssh-connection", 1, "Unexpected service in service request"),
+        ("ssh-userauth", MAX_SERVICE_REQUESTS + 1, "Too many service requests"),
+    ],
+)
 def test_unknown_or_excessive_service_requests_are_refused(
-        node: FakeNode, service: str, count: int, reason: str) -> None:
+    node: FakeNode, service: str, count: int, reason: str
+) -> None:
     def inject(conn: Any) -> None:
         # Otherwise the client itself would end the connection, at the first answer that it does not expect.
         conn._packet_handlers = conn._packet_handlers | {MSG_SERVICE_ACCEPT: lambda *_: None}
         for _ in range(count):
             conn.send_packet(MSG_SERVICE_REQUEST, String(service))
+
     is_refused(node, reason, sending(50, inject, strict=True))
 
 
@@ -105,6 +115,7 @@ def by_asyncssh(node: FakeNode, target: str, link: str) -> None:
     async def main() -> None:
         async with await node.connect() as connection, connection.start_sftp_client() as sftp:
             await sftp.symlink(target, link)
+
     asyncio.run(main())
 
 
@@ -148,30 +159,53 @@ def by_libssh2(node: FakeNode, target: str, link: str) -> None:
 def by_node(node: FakeNode, target: str, link: str) -> None:
     if not (PACKAGES / "ssh2").exists():
         pytest.skip("ssh2 of node.js is missing: ./scripts/setup test-all")
-    subprocess.run(["node", "-e", """
+    subprocess.run(
+        [
+            "node",
+            "-e",
+            """
         const [port, key, target, link] = process.argv.slice(1)
         const client = new (require('ssh2').Client)()
         const ended = error => { if (error) { console.error(error); process.exitCode = 1 }; client.end() }
         client.on('error', ended).on('ready', () => client.sftp((error, sftp) =>
           error ? ended(error) : sftp.symlink(target, link, ended)))
         client.connect({ host: '127.0.0.1', port, username: 'anna', privateKey: require('fs').readFileSync(key) })
-        """, str(node.port), str(node.key_file), target, link], check=True, timeout=60,
-        env={"NODE_PATH": str(PACKAGES), "PATH": "/usr/local/bin:/usr/bin:/bin"})
+        """,
+            str(node.port),
+            str(node.key_file),
+            target,
+            link,
+        ],
+        check=True,
+        timeout=60,
+        env={"NODE_PATH": str(PACKAGES), "PATH": "/usr/local/bin:/usr/bin:/bin"},
+    )
 
 
 @pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, by_libssh, by_libssh2, by_node])
 def test_every_client_creates_symbolic_links_in_the_right_direction(
-        node: FakeNode, client: Callable[[FakeNode, str, str], None]) -> None:
+    node: FakeNode, client: Callable[[FakeNode, str, str], None]
+) -> None:
     link = f"link_{client.__name__}"
     client(node, "target", link)
     made = node.ops("fs.symlink")[-1]
     assert (made.path, made.target) == ((link.encode(),), b"target")
 
 
-@pytest.mark.parametrize(("version", "is_link_first"), [
-    ("phpseclib_3.0 (openssl)", True), ("phpseclib_0.3", False), ("WinSCP_release_6.3.5", True), ("libssh-0.5.4", True),
-    ("libssh2_1.11.0", False), ("ssh2js0.4.10", True), ("Go", False), ("JSCH-0.1.54", False),
-    ("PuTTY_Release_0.83", False)])
+@pytest.mark.parametrize(
+    ("version", "is_link_first"),
+    [
+        ("phpseclib_3.0 (openssl)", True),
+        ("phpseclib_0.3", False),
+        ("WinSCP_release_6.3.5", True),
+        ("libssh-0.5.4", True),
+        ("libssh2_1.11.0", False),
+        ("ssh2js0.4.10", True),
+        ("Go", False),
+        ("JSCH-0.1.54", False),
+        ("PuTTY_Release_0.83", False),
+    ],
+)
 def test_the_symlink_argument_order_depends_on_the_client(node: FakeNode, version: str, is_link_first: bool) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(node, client_version=version)
@@ -181,4 +215,5 @@ def test_the_symlink_argument_order_depends_on_the_client(node: FakeNode, versio
         made = node.ops("fs.symlink")[-1]
         assert (made.path, made.target) == ((b"link",), b"target")
         del node.files["anna"][(b"link",)]
+
     asyncio.run(main())

@@ -26,9 +26,15 @@ pytestmark = pytest.mark.slow
 
 GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
 CONTENT = Random(7).randbytes(3_000_001)
-every_kind = pytest.mark.parametrize("name, mac", [
-    (GCM, "hmac-sha2-256"), (CTR, "hmac-sha2-256-etm@openssh.com"), ("aes256-ctr", "hmac-sha2-512"),
-    *([(CTR, umac.NAME)] if umac.IS_AVAILABLE else [])])
+every_kind = pytest.mark.parametrize(
+    "name, mac",
+    [
+        (GCM, "hmac-sha2-256"),
+        (CTR, "hmac-sha2-256-etm@openssh.com"),
+        ("aes256-ctr", "hmac-sha2-512"),
+        *([(CTR, umac.NAME)] if umac.IS_AVAILABLE else []),
+    ],
+)
 
 
 @every_kind
@@ -64,6 +70,7 @@ async def exchange(sftp: RawSftp, name: str) -> None:
 @every_kind
 def test_packets_are_decrypted_however_the_stream_is_split(node: FakeNode, name: str, mac: str) -> None:
     """The client's bytes leave in pieces that have nothing to do with its packets."""
+
     async def main() -> None:
         sftp = await RawSftp.open(node, encryption_algs=[name], mac_algs=[mac])
         transport, chance = sftp.connection._transport, Random(3)
@@ -87,6 +94,7 @@ def test_packets_are_decrypted_however_the_stream_is_split(node: FakeNode, name:
         sftp.connection._send = send
         await exchange(sftp, "/cut")
         await sftp.close()
+
     asyncio.run(main())
 
 
@@ -109,6 +117,7 @@ def test_packets_of_two_channels_and_other_packets_arrive_together(node: FakeNod
         for sftp, number in zip(senders, numbers, strict=True):
             await sftp.answer(number)
         await first.close()
+
     asyncio.run(asyncio.wait_for(main(), 60))
 
 
@@ -131,6 +140,7 @@ def test_a_changed_packet_ends_the_connection(node: FakeNode, name: str, mac: st
         again = await RawSftp.open(node)
         assert await again.read_all("/before") == b"whole"
         await again.close()
+
     asyncio.run(main())
 
 
@@ -147,6 +157,7 @@ def test_keys_and_ciphers_change_in_the_middle(node: FakeNode, ciphers: tuple[st
             assert connection._recv_encryption is not before
             assert (type(connection._recv_encryption) is GCMEncryption) == (cipher == GCM)
         await sftp.close()
+
     asyncio.run(main())
 
 
@@ -170,13 +181,16 @@ def test_the_server_asks_for_new_keys_once_enough_was_sent(tmp_path: Path) -> No
 
 def test_a_small_client_window_is_respected(node: FakeNode) -> None:
     """asyncssh's client ends a connection that sends more than its window."""
+
     async def main() -> None:
         connection = await node.connect(encryption_algs=[GCM])
-        stdin, stdout, _ = await connection.open_session(subsystem="sftp", encoding=None, window=40_000,
-                                                         max_pktsize=5_000)
+        stdin, stdout, _ = await connection.open_session(
+            subsystem="sftp", encoding=None, window=40_000, max_pktsize=5_000
+        )
         sftp = RawSftp(connection, stdin, stdout, stdin.channel)
         sftp.raw(b"\x01\x00\x00\x00\x03")
         await sftp._packet()
         await exchange(sftp, "/narrow")
         await sftp.close()
+
     asyncio.run(main())

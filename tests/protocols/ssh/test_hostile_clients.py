@@ -52,6 +52,7 @@ def node(measured_node: FakeNode) -> FakeNode:
 
 def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MAX_GROWTH_KIB) -> None:
     """Another session is served during the attack, and afterwards; the worker's memory stays in bounds."""
+
     async def main() -> None:
         good = await RawSftp.open(node)
         await good.stat("/")
@@ -68,6 +69,7 @@ def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MAX_GROWTH
         tiers.assert_within(max(waits), MAX_WAIT_S, "an answer to another session")
         assert most - before < most_growth_kib, f"{(most - before) >> 10} MiB more"
         await good.close()
+
     asyncio.run(main())
 
 
@@ -101,8 +103,9 @@ def logging_in(node: FakeNode, **options: Any) -> tuple[list[Any], asyncio.Task[
         def connection_made(self, conn: Any) -> None:
             made.append(conn)
 
-    return made, asyncio.create_task(node.connect(
-        client_factory=Client, preferred_auth="publickey,password", **options))
+    return made, asyncio.create_task(
+        node.connect(client_factory=Client, preferred_auth="publickey,password", **options)
+    )
 
 
 async def asked(node: FakeNode, op: str, before: int) -> None:
@@ -121,10 +124,17 @@ def test_abandoned_passwords_cost_no_more_than_refused_ones(node: FakeNode) -> N
         made, task = logging_in(node, client_keys=None, password="guess")
         await asked(node, "auth.password", before)
         for number in range(500):
-            made[0].send_packet(MSG_USERAUTH_REQUEST, String("anna"), String("ssh-connection"), String("password"),
-                                Boolean(False), String(f"guess {number}"))
+            made[0].send_packet(
+                MSG_USERAUTH_REQUEST,
+                String("anna"),
+                String("ssh-connection"),
+                String("password"),
+                Boolean(False),
+                String(f"guess {number}"),
+            )
         with pytest.raises(CONNECTION_ENDED):
             await asyncio.wait_for(task, 60)
+
     with node.disconnects("Too many authentication failures"):
         asyncio.run(main())
     assert len(node.ops("auth.password")) - before <= MAX_PASSWORDS
@@ -146,12 +156,25 @@ def test_buffered_input_is_bounded_while_a_packet_awaits_its_reply() -> None:
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        server = HardenedConnection(loop, asyncssh.SSHServerConnectionOptions(
-            server_factory=Slow, server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
-            encryption_algs=["aes128-ctr"], mac_algs=["hmac-sha2-256"]))
+        server = HardenedConnection(
+            loop,
+            asyncssh.SSHServerConnectionOptions(
+                server_factory=Slow,
+                server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
+                encryption_algs=["aes128-ctr"],
+                mac_algs=["hmac-sha2-256"],
+            ),
+        )
         listener = await loop.create_server(lambda: server, "127.0.0.1", 0)
-        connecting = asyncio.ensure_future(asyncssh.connect(
-            *listener.sockets[0].getsockname(), known_hosts=None, config=None, client_keys=None, client_factory=Client))
+        connecting = asyncio.ensure_future(
+            asyncssh.connect(
+                *listener.sockets[0].getsockname(),
+                known_hosts=None,
+                config=None,
+                client_keys=None,
+                client_factory=Client,
+            )
+        )
         while not server._login_requests:
             assert not connecting.done(), connecting.exception()
             await asyncio.sleep(0.001)
@@ -167,6 +190,7 @@ def test_buffered_input_is_bounded_while_a_packet_awaits_its_reply() -> None:
             connection.abort()
         await asyncio.wait([connecting])
         listener.close()
+
     asyncio.run(main())
 
 
@@ -179,12 +203,20 @@ def test_login_attempts_with_different_user_names_are_limited(node: FakeNode) ->
         await asked(node, "auth.key", before)
         key = node.key.public_data
         for number in range(500):
-            made[0].send_packet(MSG_USERAUTH_REQUEST, String(f"user{number}"), String("ssh-connection"),
-                                String("publickey"), Boolean(False), String("ssh-ed25519"), String(key))
+            made[0].send_packet(
+                MSG_USERAUTH_REQUEST,
+                String(f"user{number}"),
+                String("ssh-connection"),
+                String("publickey"),
+                Boolean(False),
+                String("ssh-ed25519"),
+                String(key),
+            )
             if number < 8:  # a request that the next one follows immediately may be dropped before the node is asked
                 await asked(node, "auth.key", before + 1 + number)
         with pytest.raises(CONNECTION_ENDED):
             await asyncio.wait_for(task, 60)
+
     with node.disconnects("Too many authentication failures"):
         asyncio.run(main())
     assert 8 < len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
@@ -201,6 +233,7 @@ def test_keys_are_not_exchanged_again_before_the_login(node: FakeNode) -> None:
         made[0]._send_kexinit()
         with pytest.raises(asyncssh.ProtocolError, match="not allowed before authentication"):
             await asyncio.wait_for(task, 60)
+
     asyncio.run(main())
     node.open_gate("auth.password")
 
@@ -216,6 +249,7 @@ def test_too_many_requests_during_a_key_exchange_end_the_connection(node: FakeNo
         for _ in range(4 * MAX_DEFERRED):
             connection.send_packet(MSG_GLOBAL_REQUEST, String("any"), Boolean(True))
         await until_cut(connection)
+
     with node.disconnects("Too many requests during a key exchange"):
         withstands(node, attack)
 
@@ -225,8 +259,9 @@ def test_unread_downloads_do_not_exhaust_the_worker(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         first = await RawSftp.open(node)
         await first.put("unread", bytes(12 * MIB))
-        readers = [await channel(first.connection, window=1 << 30, max_pktsize=1 << 18)
-                   for _ in range(MAX_CHANNELS - 1)]
+        readers = [
+            await channel(first.connection, window=1 << 30, max_pktsize=1 << 18) for _ in range(MAX_CHANNELS - 1)
+        ]
         handles = [await sftp.open_file("unread", p.FXF_READ) for sftp in readers]
         first.connection._transport.pause_reading()
         for number in range(0, 12 * MIB, 200_000):
@@ -234,6 +269,7 @@ def test_unread_downloads_do_not_exhaust_the_worker(node: FakeNode) -> None:
                 sftp.send(p.READ, s(handle), struct.pack(">QI", number, 200_000))
         await asyncio.sleep(1)  # nothing tells when the worker has given up sending
         first.connection.abort()
+
     withstands(node, attack)
 
 
@@ -247,6 +283,7 @@ def test_the_worker_survives_a_flood_of_requests_whose_replies_are_never_read(no
             sftp.stdin.write(question * 1000)
             await asyncio.sleep(0.01)
         sftp.connection.abort()
+
     withstands(node, attack)
 
 
@@ -262,6 +299,7 @@ def test_a_client_that_takes_one_byte_a_packet_is_refused(node: FakeNode) -> Non
         small = await channel(sftp.connection, max_pktsize=LEAST_PACKET_BYTES)
         assert await small.read_all("small") == bytes(MIB)
         await sftp.close()
+
     withstands(node, attack)
 
 
@@ -272,6 +310,7 @@ def test_a_window_of_one_byte_is_served_a_byte_at_a_time(node: FakeNode) -> None
         narrow = await channel(sftp.connection, window=1)
         assert (await narrow.stat("/")).mode
         await sftp.close()
+
     withstands(node, attack)
 
 
@@ -281,11 +320,13 @@ def test_variables_are_refused_and_not_kept(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
         assert await sftp.channel._make_request(b"env", String("LANG"), String("C")) is False
         for number in range(4000):
-            sftp.channel.send_packet(MSG_CHANNEL_REQUEST, String("env"), Boolean(False), String(str(number)),
-                                     String(bytes(30_000)))
+            sftp.channel.send_packet(
+                MSG_CHANNEL_REQUEST, String("env"), Boolean(False), String(str(number)), String(bytes(30_000))
+            )
             await sent(sftp.connection)
         assert (await sftp.stat("/")).mode
         await sftp.close()
+
     withstands(node, attack)
 
 
@@ -297,12 +338,14 @@ def test_too_much_data_before_a_subsystem_request_ends_the_connection(node: Fake
         class Silent(asyncssh.SSHClientSession[bytes]):
             pass
 
-        made = asyncssh.channel.SSHClientChannel(connection, asyncio.get_running_loop(), "strict", None, "strict", MIB,
-                                                 32768)
+        made = asyncssh.channel.SSHClientChannel(
+            connection, asyncio.get_running_loop(), "strict", None, "strict", MIB, 32768
+        )
         await made._open(b"session")
         made._session, made._send_state = Silent(), "open"
         made.write(bytes(EARLY_BYTES + 1))
         await until_cut(connection)
+
     with node.disconnects("Received data before a subsystem was requested"):
         withstands(node, attack)
 
@@ -311,7 +354,8 @@ def test_a_request_for_too_many_host_key_proofs_is_refused() -> None:
     answers: list[bool] = []
     connection = SimpleNamespace(_report_global_response=answers.append)
     HardenedConnection._process_hostkeys_prove_00_at_openssh_dot_com_global_request(
-        connection, SSHPacket(String(bytes(51)) * 1000))  # type: ignore[arg-type]
+        connection, SSHPacket(String(bytes(51)) * 1000)
+    )  # type: ignore[arg-type]
     assert answers == [False]
 
 
@@ -326,13 +370,15 @@ def test_a_flood_of_key_exchanges_does_not_exhaust_the_worker(node: FakeNode) ->
                 await asyncio.sleep(0)
         connection.close()
         await connection.wait_closed()
+
     withstands(node, attack)
 
 
 @pytest.mark.timed
 def test_many_open_listings_do_not_exhaust_the_worker(node: FakeNode) -> None:
     node.files["anna"] |= {(b"many",): File(999, None, 0o755)} | {
-        (b"many", b"%06d" % n): File(1000 + n, None, 0o755) for n in range(2000)}
+        (b"many", b"%06d" % n): File(1000 + n, None, 0o755) for n in range(2000)
+    }
 
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
@@ -347,6 +393,7 @@ def test_many_open_listings_do_not_exhaust_the_worker(node: FakeNode) -> None:
                     break
             assert names[2:] == [b"%06d" % n for n in range(2000)]
         await sftp.close()
+
     withstands(node, attack, 32 << 10)
 
 
@@ -354,8 +401,9 @@ def test_many_open_listings_do_not_exhaust_the_worker(node: FakeNode) -> None:
 def test_the_total_window_size_of_all_channels_is_bounded(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connections = [await node.connect() for _ in range(20)]
-        windows = [(await channel(connection)).channel._send_window
-                   for connection in connections for _ in range(MAX_CHANNELS)]
+        windows = [
+            (await channel(connection)).channel._send_window for connection in connections for _ in range(MAX_CHANNELS)
+        ]
         assert windows[0] > 3 * MIB and sum(windows) < 300 * MIB and min(windows) > 100_000, (sum(windows), windows)
         for connection in connections:
             connection.close()
@@ -363,5 +411,6 @@ def test_the_total_window_size_of_all_channels_is_bounded(node: FakeNode) -> Non
         again = await RawSftp.open(node)
         assert again.channel._send_window > 3 * MIB, "windows of closed channels count for ever"
         await again.close()
+
     withstands(node, attack)
     wait_for("the end of all", lambda: not node.sessions)

@@ -42,8 +42,9 @@ def hasty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
 @pytest.mark.timed
 def test_a_client_that_is_stopped_in_an_upload_is_noticed_and_its_partial_kept(hasty: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "source", 60 * MIB)
-    client = subprocess.Popen(hasty.sftp_command("-l", "80000"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                              start_new_session=True)  # 10 MB/s
+    client = subprocess.Popen(
+        hasty.sftp_command("-l", "80000"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
+    )  # 10 MB/s
     assert client.stdin
     client.stdin.write(f"put {tmp_path}/source stopped\n".encode())
     client.stdin.flush()
@@ -65,6 +66,7 @@ def test_a_client_that_is_stopped_in_an_upload_is_noticed_and_its_partial_kept(h
 
 async def slow_line(node: FakeNode) -> asyncio.Server:
     """A port whose connections get BYTES_A_S from the worker, by its manual clock, and send as fast as they like."""
+
     async def carry(source: asyncio.StreamReader, sink: asyncio.StreamWriter, bytes_a_s: float) -> None:
         while data := await source.read(1 << 15):
             sink.write(data)
@@ -84,13 +86,20 @@ async def slow_line(node: FakeNode) -> asyncio.Server:
 
 def test_a_client_that_reads_slowly_stays_connected(hasty: FakeNode) -> None:
     """With a window of any size megabytes wait for it; meanwhile it is not read, so that its answers are not heard."""
+
     async def main() -> None:
         fast = await RawSftp.open(hasty)
         await fast.put("slow", bytes(8 * MIB))
         await fast.close()
         line = await slow_line(hasty)
-        connection = await asyncssh.connect(*line.sockets[0].getsockname(), username="anna", client_keys=[hasty.key],
-                                            known_hosts=None, config=None, agent_path=None)
+        connection = await asyncssh.connect(
+            *line.sockets[0].getsockname(),
+            username="anna",
+            client_keys=[hasty.key],
+            known_hosts=None,
+            config=None,
+            agent_path=None,
+        )
         sftp = await channel(connection, window=1 << 30)
         handle = await sftp.open_file("slow", p.FXF_READ)
         numbers = [sftp.send(p.READ, s(handle), struct.pack(">QI", at, 200_000)) for at in range(0, 8 * MIB, 200_000)]
@@ -98,11 +107,13 @@ def test_a_client_that_reads_slowly_stays_connected(hasty: FakeNode) -> None:
             assert len(await asyncio.wait_for(sftp.answer(number), 60)) == 200_000
         connection.abort()
         line.close()
+
     asyncio.run(main())
 
 
 def test_a_client_that_ignores_keepalives_stays_connected_while_it_sends_requests(hasty: FakeNode) -> None:
     """As SSH.NET before 2025."""
+
     async def main() -> None:
         sftp = await RawSftp.open(hasty)
         asked: list[bool] = []
@@ -124,4 +135,5 @@ def test_a_client_that_ignores_keepalives_stays_connected_while_it_sends_request
         await miss(KEEPALIVES_MISSED)
         hasty.advance(KEEPALIVE_S)
         await asyncio.wait_for(sftp.connection.wait_closed(), 60)  # once it says nothing at all
+
     asyncio.run(main())

@@ -1,5 +1,4 @@
-"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited attempts.
-"""
+"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited attempts."""
 
 from __future__ import annotations
 
@@ -29,8 +28,7 @@ class Person(asyncssh.SSHClient):
     def kbdint_auth_requested(self) -> str | None:
         return "" if self.answers else None
 
-    def kbdint_challenge_received(self, name: str, instructions: str, lang: str,
-                                  prompts: Any) -> list[str] | None:
+    def kbdint_challenge_received(self, name: str, instructions: str, lang: str, prompts: Any) -> list[str] | None:
         for prompt, echo in prompts:
             assert ASKED[prompt] == echo
             self.asked.append(prompt.strip(": "))
@@ -39,6 +37,7 @@ class Person(asyncssh.SSHClient):
 
 def connect(node: FakeNode, person: Person, **options: Any) -> bool:
     """Whether the person gets in, by keyboard-interactive unless `options` say more."""
+
     async def main() -> bool:
         try:
             connection = await node.connect(client_factory=lambda: person, **{"client_keys": None, **options})
@@ -46,6 +45,7 @@ def connect(node: FakeNode, person: Person, **options: Any) -> bool:
             return False
         connection.close()
         return True
+
     return asyncio.run(main())
 
 
@@ -60,8 +60,12 @@ def test_a_code_is_asked_for_after_the_password_and_after_every_wrong_one(own_no
     assert connect(own_node, person := Person("anna-secret", "123456"))
     assert person.asked == ["Password", "One-time code"]
     assert connect(own_node, person := Person("bert-secret"), username="bert") and person.asked == ["Password"]
-    for user, password, code in (("anna", "anna-secret", "0"), ("anna", "wrong", "123456"), ("bert", "wrong", "123456"),
-                                 ("nobody", "anna-secret", "123456")):
+    for user, password, code in (
+        ("anna", "anna-secret", "0"),
+        ("anna", "wrong", "123456"),
+        ("bert", "wrong", "123456"),
+        ("nobody", "anna-secret", "123456"),
+    ):
         person = Person(password, code)
         assert not connect(own_node, person, username=user)
         assert person.asked[:2] == ["Password", "One-time code"], user
@@ -104,4 +108,5 @@ def test_an_unsolicited_response_is_refused() -> None:
         dialogue.begin()
         assert await dialogue.answered(["anna-secret", "123456"]) is False
         assert await dialogue.answered(["anna-secret"]) is False
+
     asyncio.run(main())

@@ -35,16 +35,19 @@ def test_mkdir_rename_chmod_list_and_remove_work(node: FakeNode, tmp_path: Path)
     assert not node.has("d")
 
 
-@pytest.mark.parametrize(("batch", "says"), [
-    ("get missing /dev/null\n", b"not found"),
-    ("ls missing\n", b"not found"),
-    ("rmdir missing\n", b"No such file"),
-    ("rm missing\n", b"No such file"),
-    ("mkdir missing/sub\n", b"No such file"),
-    ("put /etc/hostname missing/x\n", b"No such file"),
-    ("mkdir " + "n" * 256 + "\n", b"Bad message"),
-    ("ln missing b\n", b"No such file"),
-])
+@pytest.mark.parametrize(
+    ("batch", "says"),
+    [
+        ("get missing /dev/null\n", b"not found"),
+        ("ls missing\n", b"not found"),
+        ("rmdir missing\n", b"No such file"),
+        ("rm missing\n", b"No such file"),
+        ("mkdir missing/sub\n", b"No such file"),
+        ("put /etc/hostname missing/x\n", b"No such file"),
+        ("mkdir " + "n" * 256 + "\n", b"Bad message"),
+        ("ln missing b\n", b"No such file"),
+    ],
+)
 def test_refused_operations_fail_with_a_message(node: FakeNode, batch: str, says: bytes) -> None:
     done = node.sftp(batch, check=False)
     assert done.returncode == 1 and says in done.stderr, done.stderr
@@ -112,9 +115,15 @@ def test_a_transfer_works_with_aes_ctr_and_hmac(node: FakeNode, tmp_path: Path) 
     assert node.content("ctr") == data == (tmp_path / "back").read_bytes()
 
 
-@pytest.mark.parametrize("algorithm", [
-    ("-c", "chacha20-poly1305@openssh.com"), ("-c", "aes128-cbc"), ("-o", "MACs=hmac-sha1", "-c", "aes128-ctr"),
-    ("-o", "KexAlgorithms=diffie-hellman-group14-sha1")])
+@pytest.mark.parametrize(
+    "algorithm",
+    [
+        ("-c", "chacha20-poly1305@openssh.com"),
+        ("-c", "aes128-cbc"),
+        ("-o", "MACs=hmac-sha1", "-c", "aes128-ctr"),
+        ("-o", "KexAlgorithms=diffie-hellman-group14-sha1"),
+    ],
+)
 def test_an_algorithm_that_is_not_offered_fails_the_negotiation(node: FakeNode, algorithm: tuple[str, ...]) -> None:
     command = [word for word in node.sftp_command(*algorithm) if word != "-q"]
     done = subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=60)
@@ -123,7 +132,7 @@ def test_an_algorithm_that_is_not_offered_fails_the_negotiation(node: FakeNode, 
 
 def test_an_exec_request_is_refused(node: FakeNode) -> None:
     words = node.sftp_command()
-    command = ["ssh", "-p", *words[words.index("-P") + 1:], "id"]
+    command = ["ssh", "-p", *words[words.index("-P") + 1 :], "id"]
     done = subprocess.run(command, capture_output=True, timeout=60, stdin=subprocess.DEVNULL)
     assert done.returncode != 0 and b"uid=" not in done.stdout and b"exec request failed" in done.stderr, done
 

@@ -18,12 +18,14 @@ RSA = asyncssh.generate_private_key("ssh-rsa", key_size=2048)
 
 def connects(node: FakeNode, **options: Any) -> bool:
     """Whether anna is let in."""
+
     async def main() -> bool:
         try:
             (await node.connect(**options)).close()
         except asyncssh.PermissionDenied:
             return False
         return True
+
     return asyncio.run(main())
 
 

@@ -57,4 +57,5 @@ def test_input_waits_until_the_request_is_complete_or_the_delay_ends(is_complete
                     await consumer.until_received(sent)
             await consumer.until_received(sent)
             transport.close()
+
     uvloop.run(main())

@@ -23,13 +23,31 @@ pytestmark = pytest.mark.slow
 
 LIMIT_S = 60
 FORWARDS = {
-    "tcpip-forward": (String("127.0.0.1"), UInt32(0)), "no-more-sessions@openssh.com": (), "no-such-request": ()}
+    "tcpip-forward": (String("127.0.0.1"), UInt32(0)),
+    "no-more-sessions@openssh.com": (),
+    "no-such-request": (),
+}
 
 
 def ssh(node: FakeNode, *words: str) -> list[str]:
     """OpenSSH's ssh to the worker."""
-    return ["ssh", "-T", "-p", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes", "-o",
-            "ExitOnForwardFailure=yes", "-o", f"UserKnownHostsFile={node.known_hosts}", *words]
+    return [
+        "ssh",
+        "-T",
+        "-p",
+        str(node.port),
+        "-F",
+        "/dev/null",
+        "-i",
+        str(node.key_file),
+        "-o",
+        "BatchMode=yes",
+        "-o",
+        "ExitOnForwardFailure=yes",
+        "-o",
+        f"UserKnownHostsFile={node.known_hosts}",
+        *words,
+    ]
 
 
 @pytest.fixture
@@ -41,11 +59,14 @@ def target() -> Iterator[int]:
 
 
 def test_each_unsupported_request_is_refused_and_the_session_continues(
-        node: FakeNode, target: int, tmp_path: Path) -> None:
+    node: FakeNode, target: int, tmp_path: Path
+) -> None:
     path = String(str(tmp_path / "socket"))
     forwards = FORWARDS | {"streamlocal-forward@openssh.com": (path,)}
-    channels = CHANNELS | {"direct-tcpip": (String("127.0.0.1"), UInt32(target), String("127.0.0.1"), UInt32(1)),
-                           "direct-streamlocal@openssh.com": (path, String(""), UInt32(0))}
+    channels = CHANNELS | {
+        "direct-tcpip": (String("127.0.0.1"), UInt32(target), String("127.0.0.1"), UInt32(1)),
+        "direct-streamlocal@openssh.com": (path, String(""), UInt32(0)),
+    }
 
     async def main() -> None:
         sftp = await RawSftp.open(node)
@@ -57,21 +78,26 @@ def test_each_unsupported_request_is_refused_and_the_session_continues(
             assert kind == MSG_REQUEST_FAILURE, name
         for name, fields in channels.items():
             channel: Any = asyncssh.channel.SSHClientChannel(
-                connection, asyncio.get_running_loop(), "strict", None, "strict", 1 << 20, 32768)
+                connection, asyncio.get_running_loop(), "strict", None, "strict", 1 << 20, 32768
+            )
             with pytest.raises(asyncssh.ChannelOpenError, match="refused|Unknown channel type"):
                 await asyncio.wait_for(channel._open(name.encode(), *fields), LIMIT_S)
         assert (await sftp.stat("/")).mode
         await sftp.close()
+
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("words", "says"), [
-    (["anna@127.0.0.1", "id"], b"exec request failed"),
-    (["anna@127.0.0.1"], b"shell request failed"),
-    (["-s", "anna@127.0.0.1", "netconf"], b"subsystem request failed"),
-    (["-N", "-R", "0:127.0.0.1:{port}", "anna@127.0.0.1"], b"remote port forwarding failed"),
-    (["-W", "127.0.0.1:{port}", "anna@127.0.0.1"], b"stdio forwarding failed"),
-])
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        (["anna@127.0.0.1", "id"], b"exec request failed"),
+        (["anna@127.0.0.1"], b"shell request failed"),
+        (["-s", "anna@127.0.0.1", "netconf"], b"subsystem request failed"),
+        (["-N", "-R", "0:127.0.0.1:{port}", "anna@127.0.0.1"], b"remote port forwarding failed"),
+        (["-W", "127.0.0.1:{port}", "anna@127.0.0.1"], b"stdio forwarding failed"),
+    ],
+)
 def test_openssh_reports_the_refusal_and_exits(node: FakeNode, target: int, words: list[str], says: bytes) -> None:
     words = [word.format(port=target) for word in words]
     done = subprocess.run(ssh(node, *words), input=b"", capture_output=True, timeout=LIMIT_S)
@@ -89,7 +115,8 @@ def port() -> Iterator[int]:
 
 @pytest.mark.parametrize("option", ["-L", "-D"])
 def test_connections_to_a_port_forwarded_by_openssh_are_closed(
-        node: FakeNode, port: int, target: int, option: str) -> None:
+    node: FakeNode, port: int, target: int, option: str
+) -> None:
     where = f"127.0.0.1:{port}" + (f":127.0.0.1:{target}" if option == "-L" else "")
     client = subprocess.Popen(ssh(node, "-N", option, where, "anna@127.0.0.1"), stderr=subprocess.DEVNULL)
 

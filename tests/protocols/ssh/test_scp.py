@@ -20,33 +20,79 @@ pytestmark = pytest.mark.slow
 
 LIMIT_S = 60
 THEN = 1_500_000_000
-FILES = {"a": b"alpha", "b c": b"beta", "b*": b"star", "ü": b"umlaut", "empty": b"", "d/e/f": b"deep",
-         "d2/e/g": b"also", ".hidden": b"hidden", "~": b"tilde", "line\nend": b"two", "$x": b"dollar"}
+FILES = {
+    "a": b"alpha",
+    "b c": b"beta",
+    "b*": b"star",
+    "ü": b"umlaut",
+    "empty": b"",
+    "d/e/f": b"deep",
+    "d2/e/g": b"also",
+    ".hidden": b"hidden",
+    "~": b"tilde",
+    "line\nend": b"two",
+    "$x": b"dollar",
+}
 
 
 def ssh(node: FakeNode, command: str) -> list[str]:
-    return ["ssh", "-T", "-q", "-p", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes",
-            "-o", f"UserKnownHostsFile={node.known_hosts}", "anna@127.0.0.1", command]
+    return [
+        "ssh",
+        "-T",
+        "-q",
+        "-p",
+        str(node.port),
+        "-F",
+        "/dev/null",
+        "-i",
+        str(node.key_file),
+        "-o",
+        "BatchMode=yes",
+        "-o",
+        f"UserKnownHostsFile={node.known_hosts}",
+        "anna@127.0.0.1",
+        command,
+    ]
 
 
 def scp(node: FakeNode, *words: object) -> subprocess.CompletedProcess[bytes]:
     """OpenSSH's scp, speaking its own protocol. ":x" is x at the node."""
     where = [f"anna@127.0.0.1{word}" if str(word).startswith(":") else str(word) for word in words]
-    return subprocess.run(["scp", "-O", "-q", "-P", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o",
-                           "BatchMode=yes", "-o", f"UserKnownHostsFile={node.known_hosts}", *where],
-                          capture_output=True, timeout=LIMIT_S, check=False)
+    return subprocess.run(
+        [
+            "scp",
+            "-O",
+            "-q",
+            "-P",
+            str(node.port),
+            "-F",
+            "/dev/null",
+            "-i",
+            str(node.key_file),
+            "-o",
+            "BatchMode=yes",
+            "-o",
+            f"UserKnownHostsFile={node.known_hosts}",
+            *where,
+        ],
+        capture_output=True,
+        timeout=LIMIT_S,
+        check=False,
+    )
 
 
 def published(node: FakeNode, below: str) -> dict[str, bytes | None]:
     """What stands below a directory at the node: the bytes of files, None for directories."""
     top = key_of(below)
-    return {b"/".join(key[len(top):]).decode(): None if file.manifest is None else node.bytes_of(file.manifest)
-            for key, file in node.files["anna"].items() if key[:len(top)] == top and key != top}
+    return {
+        b"/".join(key[len(top) :]).decode(): None if file.manifest is None else node.bytes_of(file.manifest)
+        for key, file in node.files["anna"].items()
+        if key[: len(top)] == top and key != top
+    }
 
 
 def on_disk(folder: Path) -> dict[str, bytes | None]:
-    return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None
-            for path in folder.rglob("*")}
+    return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
 @pytest.fixture(scope="module")
@@ -67,51 +113,93 @@ YES = b"\0" * 40
 READ_AT = re.compile(rb"(T\d+) 0 \d+ 0\n")
 
 
-@pytest.mark.parametrize("command", [
-    "scp -f a", "scp -p -f a", "/usr/bin/scp -pf a", "scp -v -f -- a", "scp -f missing", "scp -f d", "scp -r -f d",
-    "scp -rpf d", "scp -f a missing 'b c'", "scp -f b\\ c", 'scp -f "b c"', "scp -f b*", "scp -f 'b*'", "scp -f b\\*",
-    'scp -f "b*"', "scp -f *", "scp -f ?", "scp -f [ab]", "scp -f [!a]", "scp -f .h*", "scp -f nothing*",
-    "scp -f */e/f", "scp -r -f d*/e", "scp -f d/*/f", "scp -f ~/a", "scp -f '~'", "scp -f line*", "scp -f '$x'",
-    "scp -f ./d/../a", "scp -f a\\\n", "scp -f d/e/f/", "scp -f empty"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "scp -f a",
+        "scp -p -f a",
+        "/usr/bin/scp -pf a",
+        "scp -v -f -- a",
+        "scp -f missing",
+        "scp -f d",
+        "scp -r -f d",
+        "scp -rpf d",
+        "scp -f a missing 'b c'",
+        "scp -f b\\ c",
+        'scp -f "b c"',
+        "scp -f b*",
+        "scp -f 'b*'",
+        "scp -f b\\*",
+        'scp -f "b*"',
+        "scp -f *",
+        "scp -f ?",
+        "scp -f [ab]",
+        "scp -f [!a]",
+        "scp -f .h*",
+        "scp -f nothing*",
+        "scp -f */e/f",
+        "scp -r -f d*/e",
+        "scp -f d/*/f",
+        "scp -f ~/a",
+        "scp -f '~'",
+        "scp -f line*",
+        "scp -f '$x'",
+        "scp -f ./d/../a",
+        "scp -f a\\\n",
+        "scp -f d/e/f/",
+        "scp -f empty",
+    ],
+)
 def test_downloads_behave_as_in_openssh(node: FakeNode, home: Path, command: str) -> None:
-    there = subprocess.run(["bash", "-c", command], cwd=home, input=YES, capture_output=True, timeout=LIMIT_S,
-                           env={**os.environ, "HOME": str(home), "LC_ALL": "C.UTF-8"}, check=False)
+    there = subprocess.run(
+        ["bash", "-c", command],
+        cwd=home,
+        input=YES,
+        capture_output=True,
+        timeout=LIMIT_S,
+        env={**os.environ, "HOME": str(home), "LC_ALL": "C.UTF-8"},
+        check=False,
+    )
     here = subprocess.run(ssh(node, command), input=YES, capture_output=True, timeout=LIMIT_S, check=False)
     said = READ_AT.sub(rb"\1 0 %d 0\n" % THEN, there.stdout.replace(bytes(home), b""))  # it was read just now
     assert (here.stdout, here.returncode) == (said, there.returncode)
 
 
-@pytest.mark.parametrize(("command", "sent"), [
-    ("scp -t x", b"C0644 5 name\nhello\0"),
-    ("scp -t .", b"C0644 5 name\nhello\0C0600 0 other\n\0"),
-    ("scp -t -- .", "C0644 2 ein ü\nhi\0".encode()),
-    ("scp -p -t .", b"T1500000000 0 1400000000 0\nC0640 2 x\nhi\0"),
-    ("scp -r -t .", b"D0755 0 d\nC0644 2 x\nhi\0D0700 0 e\nE\nE\nC0644 1 y\n1\0"),
-    ("scp -r -p -t new", b"T1500000000 0 1400000000 0\nD0750 0 d\nC0644 2 x\nhi\0E\n"),
-    ("scp -t no/where", b"C0644 5 name\nC0644 5 other\n"),
-    ("scp -d -t nowhere", b"C0644 5 name\nhello\0"),
-    ("scp -t a b", b""),
-    ("scp -t .", b"\x01scp: x: Permission denied\nC0644 1 y\n1\0"),
-    ("scp -t .", b"\x02\n"),
-    ("scp -t .", b"D0755 0 d\n"),
-    ("scp -t .", b"C0644 1 a/b\nx\0"),
-    ("scp -r -t .", b"D0755 0 ..\n"),
-    ("scp -t .", b"C0644 1 .\nx\0"),
-    ("scp -t .", b""),
-    ("scp -t .", b"E\n"),
-])
+@pytest.mark.parametrize(
+    ("command", "sent"),
+    [
+        ("scp -t x", b"C0644 5 name\nhello\0"),
+        ("scp -t .", b"C0644 5 name\nhello\0C0600 0 other\n\0"),
+        ("scp -t -- .", "C0644 2 ein ü\nhi\0".encode()),
+        ("scp -p -t .", b"T1500000000 0 1400000000 0\nC0640 2 x\nhi\0"),
+        ("scp -r -t .", b"D0755 0 d\nC0644 2 x\nhi\0D0700 0 e\nE\nE\nC0644 1 y\n1\0"),
+        ("scp -r -p -t new", b"T1500000000 0 1400000000 0\nD0750 0 d\nC0644 2 x\nhi\0E\n"),
+        ("scp -t no/where", b"C0644 5 name\nC0644 5 other\n"),
+        ("scp -d -t nowhere", b"C0644 5 name\nhello\0"),
+        ("scp -t a b", b""),
+        ("scp -t .", b"\x01scp: x: Permission denied\nC0644 1 y\n1\0"),
+        ("scp -t .", b"\x02\n"),
+        ("scp -t .", b"D0755 0 d\n"),
+        ("scp -t .", b"C0644 1 a/b\nx\0"),
+        ("scp -r -t .", b"D0755 0 ..\n"),
+        ("scp -t .", b"C0644 1 .\nx\0"),
+        ("scp -t .", b""),
+        ("scp -t .", b"E\n"),
+    ],
+)
 def test_uploads_behave_as_in_openssh(node: FakeNode, tmp_path: Path, command: str, sent: bytes) -> None:
     home = tmp_path / "home"
     home.mkdir()
-    there = subprocess.run(["sh", "-c", command], cwd=home, input=sent, capture_output=True, timeout=LIMIT_S,
-                           check=False)
+    there = subprocess.run(
+        ["sh", "-c", command], cwd=home, input=sent, capture_output=True, timeout=LIMIT_S, check=False
+    )
     # In a directory of its own at the node: relative paths begin at the home.
     node.sftp(f"mkdir {tmp_path.name}\n")
-    moved = " ".join(word if word.startswith("-") or word == "scp" else f"{tmp_path.name}/{word}"
-                     for word in command.split())
+    moved = " ".join(
+        word if word.startswith("-") or word == "scp" else f"{tmp_path.name}/{word}" for word in command.split()
+    )
     here = subprocess.run(ssh(node, moved), input=sent, capture_output=True, timeout=LIMIT_S, check=False)
-    assert (here.stdout.replace(f"{tmp_path.name}/".encode(), b""), here.returncode) == (
-        there.stdout, there.returncode)
+    assert (here.stdout.replace(f"{tmp_path.name}/".encode(), b""), here.returncode) == (there.stdout, there.returncode)
     assert published(node, tmp_path.name) == on_disk(home)
 
 
@@ -121,19 +209,22 @@ def send(node: FakeNode, command: str, sent: bytes) -> tuple[bytes, int, bytes]:
     return done.stdout, done.returncode, done.stderr
 
 
-@pytest.mark.parametrize(("sent", "says"), [
-    (b"C0644 99999999999999999 x\n", b"File too large"),
-    (b"C0644 5 " + b"n" * 300 + b"\n", b"File name too long"),
-    (b"C0644 5 a\0b\n", b"NUL"),
-    (b"C0644 -1 x\n", b"protocol error"),
-    (b"C0644 99999999999999999999999999 x\n", b"protocol error"),
-    (b"C9999 1 x\n", b"protocol error"),
-    (b"C0644 1\n", b"protocol error"),
-    (b"\n", b"protocol error"),
-    (b"D0755 0 d\nT1 x 2 0\n", b"protocol error"),
-    (b"n" * 100_000, b"protocol error"),
-    (b"\x00\xff\xfe\n" * 1000, b"protocol error"),
-])
+@pytest.mark.parametrize(
+    ("sent", "says"),
+    [
+        (b"C0644 99999999999999999 x\n", b"File too large"),
+        (b"C0644 5 " + b"n" * 300 + b"\n", b"File name too long"),
+        (b"C0644 5 a\0b\n", b"NUL"),
+        (b"C0644 -1 x\n", b"protocol error"),
+        (b"C0644 99999999999999999999999999 x\n", b"protocol error"),
+        (b"C9999 1 x\n", b"protocol error"),
+        (b"C0644 1\n", b"protocol error"),
+        (b"\n", b"protocol error"),
+        (b"D0755 0 d\nT1 x 2 0\n", b"protocol error"),
+        (b"n" * 100_000, b"protocol error"),
+        (b"\x00\xff\xfe\n" * 1000, b"protocol error"),
+    ],
+)
 def test_bad_input_gets_an_error_message(node: FakeNode, sent: bytes, says: bytes) -> None:
     before = set(node.files["anna"])
     answers, status, _ = send(node, "scp -r -t .", sent)
@@ -161,13 +252,17 @@ def test_an_old_file_stays_until_the_new_one_is_whole(node: FakeNode) -> None:
     assert node.content("kept") == b"new"
 
 
-@pytest.mark.parametrize(("operation", "trouble", "says"), [
-    ("fs.begin", ("rejected", {"code": "read_only", "text": "the user may only read"}), b"Permission denied"),
-    ("fs.publish", ("rejected", {"code": "quota", "text": "the quota is used up"}), b"the quota is used up"),
-    ("fs.publish", ("no_quorum", "no quorum"), b"no quorum"),
-])
-def test_an_error_is_reported_and_the_next_file_continues(node: FakeNode, operation: str, trouble: tuple[str, object],
-                                                          says: bytes, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("operation", "trouble", "says"),
+    [
+        ("fs.begin", ("rejected", {"code": "read_only", "text": "the user may only read"}), b"Permission denied"),
+        ("fs.publish", ("rejected", {"code": "quota", "text": "the quota is used up"}), b"the quota is used up"),
+        ("fs.publish", ("no_quorum", "no quorum"), b"no quorum"),
+    ],
+)
+def test_an_error_is_reported_and_the_next_file_continues(
+    node: FakeNode, operation: str, trouble: tuple[str, object], says: bytes, tmp_path: Path
+) -> None:
     random_file(tmp_path / "x", 100_000)
     node.trouble[operation] = trouble
     try:
@@ -206,13 +301,17 @@ def test_a_large_file_is_transferred_in_bounded_memory(measured_node: FakeNode, 
     assert measured_node.rss_kib() - before < 40 << 10
 
 
-@pytest.mark.parametrize(("last_answer", "endings"), [
-    (b"\0", {"closed"}), (b"\1disk full\n", {"failed"}), (b"", {"lost", "stalled"})])
-def test_a_download_is_closed_by_the_clients_last_answer(node: FakeNode, home: Path, last_answer: bytes,
-                                                         endings: set[str]) -> None:
+@pytest.mark.parametrize(
+    ("last_answer", "endings"), [(b"\0", {"closed"}), (b"\1disk full\n", {"failed"}), (b"", {"lost", "stalled"})]
+)
+def test_a_download_is_closed_by_the_clients_last_answer(
+    node: FakeNode, home: Path, last_answer: bytes, endings: set[str]
+) -> None:
     assert b"alpha" in send(node, "scp -f a", b"\0\0" + last_answer)[0]
-    (end,) = wait_for("the end of the read", lambda: [
-        args for op, args in node.notes if op == "read.end" and args.session == node.last_session])
+    (end,) = wait_for(
+        "the end of the read",
+        lambda: [args for op, args in node.notes if op == "read.end" and args.session == node.last_session],
+    )
     assert end.ending in endings and end.ranges == ((0, 5),)
 
 
@@ -258,4 +357,5 @@ def test_too_much_unread_input_pauses_the_channel() -> None:
         with pytest.raises(StreamClosed):
             await stream.line(8)
         assert await stream.some(8) == b"end" and await stream.line(8) is None
+
     asyncio.run(main())

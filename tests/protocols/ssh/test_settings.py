@@ -20,8 +20,9 @@ from tests.support.worker.raw_client import RawSftp
 
 pytestmark = pytest.mark.slow
 
-ED25519, ECDSA, RSA, NEXT = (asyncssh.generate_private_key(kind) for kind in (
-    "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa", "ssh-ed25519"))
+ED25519, ECDSA, RSA, NEXT = (
+    asyncssh.generate_private_key(kind) for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa", "ssh-ed25519")
+)
 
 
 def line(key: asyncssh.SSHKey) -> str:
@@ -80,7 +81,8 @@ def test_an_rsa_host_key_proof_uses_sha2(fresh: FakeNode) -> None:
         async def prove(self) -> None:
             data = RSA.public_data
             _, packet = await self._make_global_request(
-                b"hostkeys-prove-00@openssh.com", len(data).to_bytes(4, "big") + data)
+                b"hostkeys-prove-00@openssh.com", len(data).to_bytes(4, "big") + data
+            )
             seen.append(asyncssh.packet.SSHPacket(packet.get_string()).get_string())
 
     async def main() -> None:
@@ -88,12 +90,14 @@ def test_an_rsa_host_key_proof_uses_sha2(fresh: FakeNode) -> None:
             connection = await fresh.connect(server_host_key_algs=[algorithm], known_hosts=None)
             await Client.prove(connection)
             connection.close()
+
     asyncio.run(main())
     assert seen == [b"rsa-sha2-512", b"rsa-sha2-256", b"rsa-sha2-512"]
 
 
 def test_each_connection_signs_with_its_own_negotiated_algorithm(
-        fresh: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    fresh: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Those that begin at once share the RSA key, and not the note of how it signs. OpenSSH insists on that."""
     fresh.ask(fresh.ssh_settings(RSA))
     signed: Counter[bytes] = Counter()
@@ -112,6 +116,7 @@ def test_each_connection_signs_with_its_own_negotiated_algorithm(
     async def main() -> None:
         for _ in range(4):
             await asyncio.gather(*map(one, range(12)))
+
     asyncio.run(main())
     assert signed == {b"rsa-sha2-256": 24, b"rsa-sha2-512": 24}
 
@@ -119,8 +124,7 @@ def test_each_connection_signs_with_its_own_negotiated_algorithm(
 def test_a_connection_keeps_its_initial_settings_after_a_change(fresh: FakeNode) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(fresh, rekey_bytes=2000)  # each time by the same host key, or it would leave
-        await asyncio.get_running_loop().run_in_executor(
-            None, fresh.ask, fresh.ssh_settings(ECDSA, algorithms="fips"))
+        await asyncio.get_running_loop().run_in_executor(None, fresh.ask, fresh.ssh_settings(ECDSA, algorithms="fips"))
         before = sftp.connection._recv_encryption
         for _ in range(200):
             assert (await sftp.stat("/")).mode
@@ -131,14 +135,15 @@ def test_a_connection_keeps_its_initial_settings_after_a_change(fresh: FakeNode)
             for _ in range(20):
                 with contextlib.suppress(asyncssh.ConnectionLost):
                     await fresh.connect(server_host_key_algs=["ssh-ed25519"])
+
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("keys", [(ED25519,), (RSA,), (ECDSA, ED25519)], ids=["ed25519", "rsa", "ecdsa first"])
 @pytest.mark.parametrize("algorithms", ["modern", "fips"])
 def test_dropbear_logs_in_with_a_guessed_key_exchange(
-        fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str, tmp_path: Path,
-        monkeypatch: pytest.MonkeyPatch) -> None:
+    fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if not shutil.which("dbclient"):
         pytest.skip("dbclient is missing: apt-get install dropbear-bin")
     if algorithms == "fips":
@@ -150,38 +155,52 @@ def test_dropbear_logs_in_with_a_guessed_key_exchange(
     subprocess.run(["dropbearconvert", "openssh", "dropbear", key, converted], check=True, capture_output=True)
     done = subprocess.run(
         ["dbclient", "-y", "-y", "-i", converted, "-p", str(fresh.port), "-s", "anna@127.0.0.1", "sftp"],
-        input=b"\0\0\0\5\1\0\0\0\3", capture_output=True, timeout=60, env={"HOME": str(tmp_path), "PATH": "/usr/bin"})
+        input=b"\0\0\0\5\1\0\0\0\3",
+        capture_output=True,
+        timeout=60,
+        env={"HOME": str(tmp_path), "PATH": "/usr/bin"},
+    )
     assert b"SSH_MSG" not in done.stderr and b"Permission denied" not in done.stderr, done.stderr
     assert done.stdout[4:9] == b"\2\0\0\0\3", done.stderr
 
 
-@pytest.mark.parametrize(("algorithms", "options", "is_in"), [
-    ("modern", "KexAlgorithms=curve25519-sha256", True),
-    ("modern", "KexAlgorithms=diffie-hellman-group14-sha1", False),
-    ("modern", "Ciphers=chacha20-poly1305@openssh.com", False),
-    ("modern", "Ciphers=aes256-cbc", False),
-    ("modern", "HostKeyAlgorithms=ssh-rsa", False),
-    ("fips", "KexAlgorithms=curve25519-sha256", False),
-    ("fips", "KexAlgorithms=ecdh-sha2-nistp384", True),
-    ("fips", "HostKeyAlgorithms=ssh-ed25519", False),
-    ("fips", "HostKeyAlgorithms=rsa-sha2-512", True),
-    ("compat", "KexAlgorithms=diffie-hellman-group14-sha1", True),
-    ("compat", "HostKeyAlgorithms=ssh-rsa", True),
-    ("compat", "Ciphers=aes256-cbc", False),
-    ("compat", "Ciphers=aes128-ctr -o MACs=hmac-sha1", True),
-    ("modern", "Ciphers=aes128-ctr -o MACs=hmac-sha1", False),
-])
+@pytest.mark.parametrize(
+    ("algorithms", "options", "is_in"),
+    [
+        ("modern", "KexAlgorithms=curve25519-sha256", True),
+        ("modern", "KexAlgorithms=diffie-hellman-group14-sha1", False),
+        ("modern", "Ciphers=chacha20-poly1305@openssh.com", False),
+        ("modern", "Ciphers=aes256-cbc", False),
+        ("modern", "HostKeyAlgorithms=ssh-rsa", False),
+        ("fips", "KexAlgorithms=curve25519-sha256", False),
+        ("fips", "KexAlgorithms=ecdh-sha2-nistp384", True),
+        ("fips", "HostKeyAlgorithms=ssh-ed25519", False),
+        ("fips", "HostKeyAlgorithms=rsa-sha2-512", True),
+        ("compat", "KexAlgorithms=diffie-hellman-group14-sha1", True),
+        ("compat", "HostKeyAlgorithms=ssh-rsa", True),
+        ("compat", "Ciphers=aes256-cbc", False),
+        ("compat", "Ciphers=aes128-ctr -o MACs=hmac-sha1", True),
+        ("modern", "Ciphers=aes128-ctr -o MACs=hmac-sha1", False),
+    ],
+)
 def test_a_profile_accepts_only_its_own_algorithms(fresh: FakeNode, algorithms: str, options: str, is_in: bool) -> None:
     fresh.ask(fresh.ssh_settings(ED25519, RSA, algorithms=algorithms))
     told = said(fresh, "-o", knows(fresh, ED25519, RSA), "-o", *options.split(), "-o", "PubkeyAuthentication=no")
     assert ("Unable to negotiate" in told, "Permission denied" in told) == (not is_in, is_in), told
 
 
-@pytest.mark.parametrize(("algorithms", "signature", "is_in"), [
-    ("modern", "ssh-rsa", False), ("modern", "rsa-sha2-256", True), ("compat", "ssh-rsa", True),
-    ("fips", "ssh-ed25519", False)])
+@pytest.mark.parametrize(
+    ("algorithms", "signature", "is_in"),
+    [
+        ("modern", "ssh-rsa", False),
+        ("modern", "rsa-sha2-256", True),
+        ("compat", "ssh-rsa", True),
+        ("fips", "ssh-ed25519", False),
+    ],
+)
 def test_user_signatures_must_use_an_offered_algorithm(
-        fresh: FakeNode, monkeypatch: pytest.MonkeyPatch, algorithms: str, signature: str, is_in: bool) -> None:
+    fresh: FakeNode, monkeypatch: pytest.MonkeyPatch, algorithms: str, signature: str, is_in: bool
+) -> None:
     key = fresh.key if signature == "ssh-ed25519" else RSA
     monkeypatch.setattr(fresh, "key", key)
     fresh.ask(fresh.ssh_settings(ECDSA, algorithms=algorithms))
@@ -195,6 +214,7 @@ def test_user_signatures_must_use_an_offered_algorithm(
     async def main() -> None:
         connection = await fresh.connect(client_keys=[key], known_hosts=None)
         connection.close()
+
     if is_in:
         asyncio.run(main())
     else:
@@ -208,6 +228,7 @@ def test_a_client_can_negotiate_the_post_quantum_key_exchange(fresh: FakeNode) -
     async def main() -> None:
         connection = await fresh.connect(kex_algs=["mlkem768x25519-sha256"])
         connection.close()
+
     asyncio.run(main())
 
 

@@ -77,8 +77,9 @@ def test_a_file_without_read_permission_is_flagged_in_the_sftp_listing_and_unrea
             storage.get("locked")
 
 
-def test_a_name_cannot_leave_the_location_and_a_read_is_bounded(storage: Storage,
-                                                                monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_name_cannot_leave_the_location_and_a_read_is_bounded(
+    storage: Storage, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for name in ("../x", "/x", "a/../../x", "a//b", "", "a\n", ".hidden"):
         for operation in (storage.get, storage.delete, lambda name: storage.put(name, b"")):
             with pytest.raises(StorageError, match="is not the name of a backup object"):
@@ -92,8 +93,8 @@ def test_a_name_cannot_leave_the_location_and_a_read_is_bounded(storage: Storage
 
 def test_threads_share_a_storage(storage: Storage) -> None:
     def round_trip(number: int) -> bool:
-        storage.put(f"packs/{number % 3}/{number}", LARGE[number:number + 300_000])
-        return storage.get(f"packs/{number % 3}/{number}") == LARGE[number:number + 300_000]
+        storage.put(f"packs/{number % 3}/{number}", LARGE[number : number + 300_000])
+        return storage.get(f"packs/{number % 3}/{number}") == LARGE[number : number + 300_000]
 
     with ThreadPoolExecutor(6) as pool:
         assert all(pool.map(round_trip, range(12)))
@@ -121,8 +122,10 @@ def test_an_interrupted_upload_is_never_visible(target: Target, storage: Storage
             assert list(storage.list("")) == []
             raise RaftmftError("stopped")
 
-    with closing(open_storage(target.location, pace=stop_halfway)) as stopping, \
-            pytest.raises(RaftmftError, match="^stopped$"):
+    with (
+        closing(open_storage(target.location, pace=stop_halfway)) as stopping,
+        pytest.raises(RaftmftError, match="^stopped$"),
+    ):
         stopping.put("packs/ab/pack", LARGE)
     assert list(storage.list("")) == []
     assert not target.directory or not [path for path in target.directory.rglob("*") if path.is_file()]
@@ -144,6 +147,8 @@ def test_only_resolved_addresses_are_dialed(target: Target) -> None:
         storage.put("config", b"x")
         assert storage.get("config") == b"x"
     assert asked == [location.endpoint]
-    with closing(open_storage(target.location, resolve=refuse)) as storage, \
-            pytest.raises(RaftmftError, match="^refused$"):
+    with (
+        closing(open_storage(target.location, resolve=refuse)) as storage,
+        pytest.raises(RaftmftError, match="^refused$"),
+    ):
         storage.get("config")

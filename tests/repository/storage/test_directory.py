@@ -16,12 +16,15 @@ from tests.support.repository.refusals import failure, failures
 
 
 def test_a_file_is_synced_before_it_gets_its_name_and_every_directory_is_synced(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pack, synced = tmp_path / "packs/ab/pack", []
     monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, pack.exists())))
     DirectoryStorage(tmp_path).put("packs/ab/pack", b"x")
-    assert synced == [(path.stat().st_ino, is_named) for path, is_named in (
-        (tmp_path, False), (tmp_path / "packs", False), (pack, False), (pack.parent, True))]
+    assert synced == [
+        (path.stat().st_ino, is_named)
+        for path, is_named in ((tmp_path, False), (tmp_path / "packs", False), (pack, False), (pack.parent, True))
+    ]
     assert [stat.S_IMODE(path.stat().st_mode) for path in (pack, *pack.parents[:2])] == [0o600, 0o700, 0o700]
 
 
@@ -41,11 +44,17 @@ def test_an_empty_mount_point_is_not_mistaken_for_the_directory(tmp_path: Path) 
     assert storage.get("config") == b"x"
 
 
-@pytest.mark.parametrize(("call", "code", "advice"), [
-    ("write", errno.ENOSPC, "backup prune"), ("fsync", errno.EDQUOT, "free space"),
-    ("rename", errno.EROFS, "ReadWritePaths")])
-def test_a_failed_write_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, code: int,
-                                       advice: str) -> None:
+@pytest.mark.parametrize(
+    ("call", "code", "advice"),
+    [
+        ("write", errno.ENOSPC, "backup prune"),
+        ("fsync", errno.EDQUOT, "free space"),
+        ("rename", errno.EROFS, "ReadWritePaths"),
+    ],
+)
+def test_a_failed_write_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, code: int, advice: str
+) -> None:
     def fail(*_: object) -> None:
         raise OSError(code, os.strerror(code))
 
@@ -72,8 +81,9 @@ def test_temporary_files_are_not_listed_and_old_ones_are_deleted(tmp_path: Path)
     assert set(folder.iterdir()) == {recent, pack, folder / "new"}
 
 
-def test_only_errors_that_can_concern_one_file_make_it_unreadable(tmp_path: Path,
-                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_errors_that_can_concern_one_file_make_it_unreadable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     storage = DirectoryStorage(tmp_path)
     for name in ("fine", "locked"):
         storage.put(name, b"x")
@@ -82,8 +92,12 @@ def test_only_errors_that_can_concern_one_file_make_it_unreadable(tmp_path: Path
     (tmp_path / "loop").symlink_to("loop")
     monkeypatch.setattr(os, "access", lambda *_, **__: False)  # as for any user but root
     assert sorted(storage.list("")) == [("fine", 1), ("locked", 1)] and storage.doubtful == {"locked"}
-    for code, expected in ((errno.EIO, base.ObjectUnreadable), (errno.EACCES, base.ObjectUnreadable),
-                           (errno.ESTALE, base.StorageError), (errno.EMFILE, base.StorageError)):
+    for code, expected in (
+        (errno.EIO, base.ObjectUnreadable),
+        (errno.EACCES, base.ObjectUnreadable),
+        (errno.ESTALE, base.StorageError),
+        (errno.EMFILE, base.StorageError),
+    ):
         monkeypatch.setattr(os, "pread", Mock(side_effect=OSError(code, os.strerror(code))))
         with pytest.raises(base.StorageError) as caught:
             storage.get("fine")

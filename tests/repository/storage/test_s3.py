@@ -69,8 +69,9 @@ def test_transient_faults_are_retried(s3_proxy: FaultyProxy, storage: Storage, f
     assert s3_proxy.faults == 8
 
 
-def test_retries_back_off_follow_retry_after_and_end(s3_proxy: FaultyProxy, storage: Storage,
-                                                     delays: list[float]) -> None:
+def test_retries_back_off_follow_retry_after_and_end(
+    s3_proxy: FaultyProxy, storage: Storage, delays: list[float]
+) -> None:
     for seconds in ("7", "86400"):
         s3_proxy.inject(s3_error(503, "SlowDown", headers={"Retry-After": seconds}), times=1)
     s3_proxy.inject(s3_error(503, "SlowDown"))
@@ -79,14 +80,21 @@ def test_retries_back_off_follow_retry_after_and_end(s3_proxy: FaultyProxy, stor
 
 
 @pytest.mark.parametrize("fault", [proxy.STALL, proxy.TRICKLE])
-def test_a_stalled_or_trickling_response_times_out(s3_proxy: FaultyProxy, opened: Open, fault: str,
-                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_or_trickling_response_times_out(
+    s3_proxy: FaultyProxy, opened: Open, fault: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     location = s3_proxy.target().location
     opened(location).put("config", DATA)
     monkeypatch.setattr(network, "MAX_ATTEMPTS", 1)
     s3_proxy.inject(fault)
-    with closing(S3Storage(location.url, location.bucket(), Credentials(ACCESS_KEY, SECRET_KEY),
-                           stall_limit_s=5 * proxy.TRICKLE_EVERY_S)) as storage:
+    with closing(
+        S3Storage(
+            location.url,
+            location.bucket(),
+            Credentials(ACCESS_KEY, SECRET_KEY),
+            stall_limit_s=5 * proxy.TRICKLE_EVERY_S,
+        )
+    ) as storage:
         assert "does not answer, or is too slow" in failure(storage, lambda: storage.get("config"))
 
 
@@ -136,13 +144,25 @@ def test_wrong_answers_are_rejected(s3_proxy: FaultyProxy, storage: Storage) -> 
 
 
 def test_archived_and_refused_objects_differ_from_other_failures(s3_proxy: FaultyProxy, storage: Storage) -> None:
-    s3_proxy.inject(listing("<IsTruncated>false</IsTruncated>" + "".join(
-        f"<Contents><Key>{storage._bucket.prefix}{name}</Key><Size>1</Size><StorageClass>{name}</StorageClass>"
-        "</Contents>" for name in ("STANDARD", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"))))
+    s3_proxy.inject(
+        listing(
+            "<IsTruncated>false</IsTruncated>"
+            + "".join(
+                f"<Contents><Key>{storage._bucket.prefix}{name}</Key><Size>1</Size><StorageClass>{name}</StorageClass>"
+                "</Contents>"
+                for name in ("STANDARD", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE")
+            )
+        )
+    )
     assert len(list(storage.list(""))) == 4 and storage.doubtful == {"GLACIER", "DEEP_ARCHIVE"}
     for status, code, is_of_object in (
-            (403, "InvalidObjectState", True), (403, "AccessDenied", True), (400, "KMS.DisabledException", True),
-            (400, "KMS.ThrottlingException", False), (403, "InvalidAccessKeyId", False), (400, "ExpiredToken", False)):
+        (403, "InvalidObjectState", True),
+        (403, "AccessDenied", True),
+        (400, "KMS.DisabledException", True),
+        (400, "KMS.ThrottlingException", False),
+        (403, "InvalidAccessKeyId", False),
+        (400, "ExpiredToken", False),
+    ):
         s3_proxy.heal()
         s3_proxy.inject(s3_error(status, code))
         with pytest.raises(base.StorageError) as caught:
@@ -150,8 +170,9 @@ def test_archived_and_refused_objects_differ_from_other_failures(s3_proxy: Fault
         assert (caught.type is base.ObjectUnreadable) == is_of_object, code
 
 
-def test_wrong_settings_are_named(minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch,
-                                  delays: list[float]) -> None:
+def test_wrong_settings_are_named(
+    minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch, delays: list[float]
+) -> None:
     good = minio.target().location
     for location, expected in (
         (replace(good, secrets=KEYS | {"access_key": "other"}), "does not know the access key"),
@@ -177,8 +198,14 @@ def test_an_unreachable_service_is_reported_after_retries(minio: Minio, opened: 
 
 def test_a_bucket_over_its_quota_is_reported_as_full(minio: Minio, opened: Open) -> None:
     location = minio.target().location
-    assert minio.request("PUT", f"/minio/admin/v3/set-bucket-quota?bucket={location.bucket().name}",
-                         b'{"quota": 1000, "size": 1000, "quotatype": "hard"}')[0] == 200
+    assert (
+        minio.request(
+            "PUT",
+            f"/minio/admin/v3/set-bucket-quota?bucket={location.bucket().name}",
+            b'{"quota": 1000, "size": 1000, "quotatype": "hard"}',
+        )[0]
+        == 200
+    )
     storage = opened(location)
     assert "the bucket is full" in failure(storage, lambda: storage.put("pack", bytes(16 << 20)))
     assert list(storage.list("")) == []
@@ -210,8 +237,9 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
 
     def restricted(policy: str, **options: str) -> Storage:
         form = {"Action": "AssumeRole", "Version": "2011-06-15", "Policy": json.dumps(json.loads(policy))}
-        _, body = minio.request("POST", "/", urlencode(form).encode(),
-                                {"Content-Type": "application/x-www-form-urlencoded"}, "sts")
+        _, body = minio.request(
+            "POST", "/", urlencode(form).encode(), {"Content-Type": "application/x-www-form-urlencoded"}, "sts"
+        )
         tags = {"access_key": "AccessKeyId", "secret_key": "SecretAccessKey", "session_token": "SessionToken"}
         secrets = {name: re.findall(f"<{tag}>(.*?)<", body.decode())[0] for name, tag in tags.items()}
         return opened(replace(location, options=options, secrets=secrets))
@@ -224,9 +252,14 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
     assert list(append_only.list("")) == []
 
     only_kms = json.loads(policy)
-    only_kms["Statement"].append({
-        "Effect": "Deny", "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::*"],
-        "Condition": {"StringNotEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}}})
+    only_kms["Statement"].append(
+        {
+            "Effect": "Deny",
+            "Action": ["s3:PutObject"],
+            "Resource": ["arn:aws:s3:::*"],
+            "Condition": {"StringNotEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}},
+        }
+    )
     plain = restricted(json.dumps(only_kms))
     assert "give --s3-sse if" in failure(plain, lambda: plain.put("config", b"x"))
     encrypting = restricted(json.dumps(only_kms), sse="aws:kms", sse_kms_key_id=KMS_KEY)
@@ -235,13 +268,17 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
 
 
 def test_tls_works_with_virtual_host_addressing_and_an_unusual_prefix(
-        minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch) -> None:
+    minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch
+) -> None:
     authority, context, bucket = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), minio.bucket()
     authority.issue_cert(f"{bucket}.s3.test").configure_cert(context)
     with FaultyProxy(minio, context) as front, FaultyProxy(minio) as bypassed:
         monkeypatch.setenv("HTTPS_PROXY", f"http://{HOST}:{bypassed.port}")
-        options = {"endpoint": f"https://s3.test:{front.port}", "addressing": "virtual",
-                   "ca": authority.cert_pem.bytes().decode()}
+        options = {
+            "endpoint": f"https://s3.test:{front.port}",
+            "addressing": "virtual",
+            "ca": authority.cert_pem.bytes().decode(),
+        }
         location = Location(f"s3://{bucket}/Zürich a+b=c&d%~", options, KEYS)
         storage = opened(location)
         front.inject(proxy.CUT, times=1)

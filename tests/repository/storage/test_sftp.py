@@ -54,8 +54,9 @@ def test_transfers_survive_a_lost_connection(backup_sshd: Sshd) -> None:
     assert files_in(target.directory) == {"packs/ab/pack"}
 
 
-def test_a_file_is_complete_and_synced_before_it_gets_its_name(backup_sshd: Sshd,
-                                                               monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_is_complete_and_synced_before_it_gets_its_name(
+    backup_sshd: Sshd, monkeypatch: pytest.MonkeyPatch
+) -> None:
     target, synced, fsync = backup_sshd.target(), [], asyncssh.SFTPClientFile.fsync
 
     async def recording_fsync(file: asyncssh.SFTPClientFile) -> None:
@@ -137,8 +138,11 @@ def test_a_server_without_sftp_extensions_is_usable(tmp_path: Path) -> None:
 
 def test_a_raftmft_node_is_usable_as_storage_and_its_quota_is_reported(lone: Cluster) -> None:
     lone.run("user", "add", "vault", "--password-stdin", "--quota", "6MiB", input=b"a long password 1\n")
-    location = Location(f"sftp://vault@{lone.node(lone.names[0])['sftp']}/", {"host_key": lone.about["host_key"]},
-                        {"password": "a long password 1"})
+    location = Location(
+        f"sftp://vault@{lone.node(lone.names[0])['sftp']}/",
+        {"host_key": lone.about["host_key"]},
+        {"password": "a long password 1"},
+    )
     with closing(open_storage(location)) as storage:
         storage.put("packs/ab/one", DATA)
         assert storage.get("packs/ab/one", 1) == DATA[1:]

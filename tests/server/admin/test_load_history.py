@@ -14,8 +14,9 @@ async def test_history_is_fetched_from_another_member_if_the_first_has_none() ->
         asked.append(member)
         return pasts[member]
 
-    links = SimpleNamespace(on_message=lambda *_: None, handle=lambda *_: None, connected=lambda: frozenset(pasts),
-                            request=request)
+    links = SimpleNamespace(
+        on_message=lambda *_: None, handle=lambda *_: None, connected=lambda: frozenset(pasts), request=request
+    )
     history = LoadHistory("me", links, lambda: (0, 0, 0, 0), "", lambda: True)
     await history.fetch_past()
     pasts["old"] = [(600, {"me": [1, 2, 3, 4]})]

@@ -19,8 +19,11 @@ async def test_metrics_are_current_and_need_no_token() -> None:
     for _ in range(2):
         answer = await client.ask("GET", "/metrics")
         assert answer.status == 200 and answer.headers["content-type"].startswith("text/plain")
-        told = {sample.name: sample.value for family in text_string_to_metric_families(answer.body.decode())
-                for sample in family.samples}
+        told = {
+            sample.name: sample.value
+            for family in text_string_to_metric_families(answer.body.decode())
+            for sample in family.samples
+        }
         assert {name: told[f"raftmft_{name}" + "_total" * (name in COUNTERS)] for name in values} == values
         assert told["raftmft_build_info"] == 1 and told["process_open_fds"] > 0
         values["sessions"] += 5

@@ -44,9 +44,16 @@ async def test_sessions_of_all_members_are_listed_and_killed(world: World) -> No
     one, two = world.login("ann"), world.login("bob", "id-n2", "192.0.2.9:7")
     sessions = (await client.get("/api/v1/sessions"))["sessions"]
     assert [(s["id"], s["member"]) for s in sessions] == [(one, "n1"), (two, "n2")]
-    assert sessions[1] == {"id": two, "user": "bob", "address": "192.0.2.9:7", "member": "n2", "method": "publickey",
-                           "protocol": "sftp",
-                           "since": "2023-11-14T22:13:20.000Z", "client": ""}
+    assert sessions[1] == {
+        "id": two,
+        "user": "bob",
+        "address": "192.0.2.9:7",
+        "member": "n2",
+        "method": "publickey",
+        "protocol": "sftp",
+        "since": "2023-11-14T22:13:20.000Z",
+        "client": "",
+    }
     assert (await client.get("/api/v1/sessions", user="bob"))["sessions"] == sessions[1:]
     assert await client.do("DELETE", f"/api/v1/sessions/{two}") == {"user": "bob", "member": "n2"}
     assert [s.id for s in world.machine.sessions.list()] == [one]
@@ -59,9 +66,16 @@ async def test_sessions_of_all_members_are_listed_and_killed(world: World) -> No
 class Files:
     """The files' routes over made-up holders."""
 
-    def __init__(self, world: World, holders: dict[bytes, list[str]], silent: Sequence[str] = (),
-                 index: dict[bytes, bytes] | None = None, replicas: int = 2, storing: Sequence[str] = ALL,
-                 full: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        world: World,
+        holders: dict[bytes, list[str]],
+        silent: Sequence[str] = (),
+        index: dict[bytes, bytes] | None = None,
+        replicas: int = 2,
+        storing: Sequence[str] = ALL,
+        full: Sequence[str] = (),
+    ) -> None:
         async def who(ids: Sequence[bytes], members: Sequence[str]) -> dict[str, list[bool] | None]:
             return {m: None if m in silent else [m in holders.get(i, ()) for i in ids] for m in members}
 
@@ -84,16 +98,27 @@ def put(world: World, manifest: Manifest) -> None:
     world.ok(c.Publish(session, upload, manifest, world.machine.settings.placement, "d1"))
 
 
-OWNED = [i for i in IDS if "id-n3" not in Placing(MEMBERS, [StorageMember(member, 100) for member in ALL],
-                                                  2).owners(i)][:2]
+OWNED = [
+    i for i in IDS if "id-n3" not in Placing(MEMBERS, [StorageMember(member, 100) for member in ALL], 2).owners(i)
+][:2]
 """Two chunks that belong to n1 and n2."""
 
 
-@pytest.mark.parametrize(("held", "silent", "health"), [
-    (ALL[:2], [], "ok"), (ALL[:1], [], "degraded"), (ALL[1:], [], "degraded"), ([], [], "lost"),
-    ([], ["id-n3"], "unknown"), (ALL[:2], ["id-n3"], "ok"), (ALL[1:], ["id-n3"], "degraded")])
+@pytest.mark.parametrize(
+    ("held", "silent", "health"),
+    [
+        (ALL[:2], [], "ok"),
+        (ALL[:1], [], "degraded"),
+        (ALL[1:], [], "degraded"),
+        ([], [], "lost"),
+        ([], ["id-n3"], "unknown"),
+        (ALL[:2], ["id-n3"], "ok"),
+        (ALL[1:], ["id-n3"], "degraded"),
+    ],
+)
 async def test_the_health_of_a_file_depends_on_its_reachable_copies(
-        world: World, held: list[str], silent: list[str], health: str) -> None:
+    world: World, held: list[str], silent: list[str], health: str
+) -> None:
     put(world, Manifest(CHUNK_SIZE + 5, 0, b"".join(OWNED)))
     value = await Files(world, {OWNED[0]: ALL, OWNED[1]: held}, silent).show()
     assert value["health"] == health and value["silent"] == (["n3"] if silent else [])
@@ -108,11 +133,20 @@ async def test_an_owner_whose_disk_is_full_is_excused_while_another_member_repla
         assert (await Files(world, {OWNED[0]: held}, full=ALL[:1]).show())["health"] == health
 
 
-@pytest.mark.parametrize(("held", "silent", "health"), [
-    (["id-n3"], [], "degraded"), (["id-n1", "id-n3"], [], "degraded"), (ALL, [], "ok"), (ALL[:2], ["id-n3"], "ok"),
-    ([], [], "lost"), ([], ["id-n3"], "unknown")])
+@pytest.mark.parametrize(
+    ("held", "silent", "health"),
+    [
+        (["id-n3"], [], "degraded"),
+        (["id-n1", "id-n3"], [], "degraded"),
+        (ALL, [], "ok"),
+        (ALL[:2], ["id-n3"], "ok"),
+        ([], [], "lost"),
+        ([], ["id-n3"], "unknown"),
+    ],
+)
 async def test_a_copy_on_a_leaving_member_is_shown_but_does_not_count_as_permanent(
-        world: World, held: list[str], silent: list[str], health: str) -> None:
+    world: World, held: list[str], silent: list[str], health: str
+) -> None:
     put(world, Manifest(5, 0, IDS[0]))
     value = await Files(world, {IDS[0]: held}, silent, storing=ALL[:2]).show()
     (chunk,) = value["chunks"]
@@ -153,8 +187,12 @@ async def test_a_large_file_is_looked_up_in_its_index_chunks(world: World) -> No
     files = Files(world, dict.fromkeys(IDS, ALL), index={IDS[100]: first, IDS[101]: second})
     value = await files.show(first=IDS_PER_INDEX - 1, limit=3)
     assert [(chunk["number"], chunk["kind"]) for chunk in value["chunks"]] == [
-        (None, "index"), (None, "index"), (IDS_PER_INDEX - 1, "data"), (IDS_PER_INDEX, "data"),
-        (IDS_PER_INDEX + 1, "data")]
+        (None, "index"),
+        (None, "index"),
+        (IDS_PER_INDEX - 1, "data"),
+        (IDS_PER_INDEX, "data"),
+        (IDS_PER_INDEX + 1, "data"),
+    ]
     assert value["chunks"][-1]["id"] == IDS[11].hex() and value["health"] == "ok"
     value = await files.show(first=IDS_PER_INDEX + 1, limit=100)
     assert [chunk["id"] for chunk in value["chunks"][2:]] == [chunk_id.hex() for chunk_id in IDS[11:13]]
@@ -164,10 +202,13 @@ async def test_a_large_file_is_looked_up_in_its_index_chunks(world: World) -> No
         assert (await Files(world, dict.fromkeys(IDS, ALL), index=index).show())["health"] == "lost"
 
 
-@pytest.mark.parametrize(("held", "silent", "health"), [
-    ([], [], "lost"), ([], ["id-n3"], "unknown"), (ALL[:2], ["id-n3"], "unknown"), (ALL, [], "lost")])
+@pytest.mark.parametrize(
+    ("held", "silent", "health"),
+    [([], [], "lost"), ([], ["id-n3"], "unknown"), (ALL[:2], ["id-n3"], "unknown"), (ALL, [], "lost")],
+)
 async def test_an_index_that_cannot_be_read_is_not_lost_while_members_are_silent(
-        world: World, held: list[str], silent: list[str], health: str) -> None:
+    world: World, held: list[str], silent: list[str], health: str
+) -> None:
     put(world, Manifest(100 * CHUNK_SIZE, 1, IDS[100]))
     value = await Files(world, {IDS[100]: held}, silent).show()
     assert (value["health"], [chunk["kind"] for chunk in value["chunks"]]) == (health, ["index"])
@@ -175,7 +216,8 @@ async def test_an_index_that_cannot_be_read_is_not_lost_while_members_are_silent
 
 @pytest.mark.parametrize(("held", "health"), [(ALL, "ok"), (ALL[:2], "degraded")])
 async def test_an_index_chunk_that_a_member_lacks_makes_the_file_degraded(
-        world: World, held: list[str], health: str) -> None:
+    world: World, held: list[str], health: str
+) -> None:
     put(world, Manifest(65 * CHUNK_SIZE, 1, IDS[100]))
     value = await Files(world, {**dict.fromkeys(IDS, ALL), IDS[100]: held}, index={IDS[100]: b"".join(IDS[:65])}).show()
     assert value["health"] == health and len(value["chunks"]) == 66
@@ -188,8 +230,13 @@ async def test_a_checkpoints_last_chunks_are_shown_after_those_of_its_index(worl
     content = Manifest(66 * CHUNK_SIZE + 7, 2, IDS[100] + b"".join(IDS[20:23]))
     world.ok(c.Checkpoint(session, upload, content, world.machine.settings.placement))
     files = Files(world, dict.fromkeys(IDS, ALL), index={IDS[100]: b"".join(IDS[30:94])})
-    for first, ids in ((0, [*IDS[30:94], *IDS[20:23]]), (63, [IDS[93], *IDS[20:23]]), (64, IDS[20:23]),
-                       (65, IDS[21:23]), (67, [])):
+    for first, ids in (
+        (0, [*IDS[30:94], *IDS[20:23]]),
+        (63, [IDS[93], *IDS[20:23]]),
+        (64, IDS[20:23]),
+        (65, IDS[21:23]),
+        (67, []),
+    ):
         value = await files.show(first=first)
         assert [chunk["id"] for chunk in value["chunks"]] == [i.hex() for i in [IDS[100], *ids]]
         assert [chunk["number"] for chunk in value["chunks"]] == [None, *range(first, 67)]
@@ -205,7 +252,8 @@ async def test_a_token_is_created_used_and_revoked(world: World) -> None:
     assert await tokens.authenticate(made["token"].encode()) == Caller("admin token ops", "operator")
     assert await tokens.authenticate(b"own") == Caller("administrator by token", ADMIN)
     assert [(t["name"], t["by"]) for t in (await client.get("/api/v1/admin-tokens"))["tokens"]] == [
-        ("ops", "local administrator")]
+        ("ops", "local administrator")
+    ]
     dump = repr(world.machine._db.execute("SELECT * FROM admin_tokens").fetchall()) + repr(world.commands)
     assert made["token"].split("-", 2)[2] not in dump, "the secret is kept nowhere"
     assert (await client.refused("POST", "/api/v1/admin-tokens", {"name": "ops", "role": "admin"}))[0] == 409
@@ -219,9 +267,18 @@ async def test_invalid_tokens_are_refused_without_a_read_barrier(world: World, a
     begun = trio.current_time()
     tokens = Tokens(b"own", world.state, world.barrier)
     secret, _ = make_secret()
-    for given in (b"", b"own ", b"ow", b"\xff" * 90, b"raftmft-1-" + b"x" * 43, b"raftmft-99999999999999999999-x",
-                  render(10**17, secret).encode(), render(1, secret).encode(), render(-1, secret).encode(),
-                  (render(1, secret) + "\n").encode()):
+    for given in (
+        b"",
+        b"own ",
+        b"ow",
+        b"\xff" * 90,
+        b"raftmft-1-" + b"x" * 43,
+        b"raftmft-99999999999999999999-x",
+        render(10**17, secret).encode(),
+        render(1, secret).encode(),
+        render(-1, secret).encode(),
+        (render(1, secret) + "\n").encode(),
+    ):
         assert await tokens.authenticate(given) is None
     assert world.barriers == 0 and trio.current_time() == begun
     assert await Tokens(b"", world.state, world.barrier).authenticate(b"") is None, "an empty file is no token"
@@ -261,8 +318,12 @@ async def test_a_revoked_token_is_refused_and_the_local_state_applies_without_a_
 
 # --- the document ----------------------------------------------------------------------------------------------------
 def operations(world: World) -> list[Operation]:
-    return with_document([*UsersApi(world.state, world).operations(),  # type: ignore[arg-type]
-                          *ConfigApi(world.state, world).operations()])  # type: ignore[arg-type]
+    return with_document(
+        [
+            *UsersApi(world.state, world).operations(),  # type: ignore[arg-type]
+            *ConfigApi(world.state, world).operations(),
+        ]
+    )  # type: ignore[arg-type]
 
 
 async def test_every_route_is_in_the_document_with_its_fields_and_errors(world: World) -> None:
@@ -273,7 +334,8 @@ async def test_every_route_is_in_the_document_with_its_fields_and_errors(world: 
         told = value["paths"][operation.path][operation.method.lower()]
         names = {(p["name"], p["in"]) for p in told["parameters"]}
         assert names == {(f.name, "query") for f in operation.query} | {
-            (name, "path") for name in re.findall(r"{(\w+)}", operation.path)}
+            (name, "path") for name in re.findall(r"{(\w+)}", operation.path)
+        }
         body = told.get("requestBody", {"content": {"application/json": {"schema": {"properties": {}}}}})
         assert set(body["content"]["application/json"]["schema"]["properties"]) == {f.name for f in operation.body}
         assert {"200", "400", "401", "403", "404", "405", "409", "503", "504"} <= set(told["responses"])
@@ -285,9 +347,15 @@ async def test_every_route_is_in_the_document_with_its_fields_and_errors(world: 
 
 
 def test_shapes_are_converted_to_json_schemas() -> None:
-    assert shape([{"a": (str, None)}]) == {"type": "array", "items": {
-        "type": "object", "required": ["a"], "additionalProperties": False,
-        "properties": {"a": {"anyOf": [{"type": "string"}, {"type": "null"}]}}}}
+    assert shape([{"a": (str, None)}]) == {
+        "type": "array",
+        "items": {
+            "type": "object",
+            "required": ["a"],
+            "additionalProperties": False,
+            "properties": {"a": {"anyOf": [{"type": "string"}, {"type": "null"}]}},
+        },
+    }
     assert shape(None) == {}
 
 

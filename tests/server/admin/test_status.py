@@ -18,7 +18,17 @@ from raftmft.node.members.status import describe
 THREE = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f") for n in (1, 2, 3)]
 ALIVE = {m.id: "alive" for m in THREE}
 FACTS = Facts(
-    "c", THREE, ALIVE, {m.id: {"sessions": 2, "missing_chunks": 0} for m in THREE}, {}, "id2", 4, 99, True, 3, 50,
+    "c",
+    THREE,
+    ALIVE,
+    {m.id: {"sessions": 2, "missing_chunks": 0} for m in THREE},
+    {},
+    "id2",
+    4,
+    99,
+    True,
+    3,
+    50,
     ("id1", "id2", "id3"),
 )
 
@@ -45,8 +55,10 @@ def test_non_voters_affect_the_tolerated_failures_only_as_copies(dead: str, tole
 
 
 def test_the_members_that_serve_have_a_score() -> None:
-    loads = {member: {"sessions": 2, "has_quorum": True, "activity": Activity(workers_percent=100 * (member == "id1"))}
-             for member in ALIVE}
+    loads = {
+        member: {"sessions": 2, "has_quorum": True, "activity": Activity(workers_percent=100 * (member == "id1"))}
+        for member in ALIVE
+    }
     members = status(loads=loads, states={**ALIVE, "id3": "dead"})["members"]
     assert [(m["score"], m["score_cause"]) for m in members] == [(20, "workers"), (2, "transfers"), (None, "")]
 
@@ -92,7 +104,9 @@ def test_the_command_prints_no_figures_of_a_dead_member_and_attention_last(monke
     shown = run(states={**ALIVE, "id3": "dead"}).output
     assert "up to 50 chunks under-replicated" in shown and "not among those still to copy" in shown
     assert [line.split() for line in shown.splitlines() if line.startswith("n3")] == [
-        "n3 active ? dead ? ? ? ?".split(), "n3 unknown ? ? ? ? ?".split()]
+        "n3 active ? dead ? ? ? ?".split(),
+        "n3 unknown ? ? ? ? ?".split(),
+    ]
 
 
 def test_under_replicated_chunks_degrade_the_cluster() -> None:
@@ -134,7 +148,10 @@ def test_chunks_of_a_full_member_are_not_under_replicated_if_others_can_store_th
 def test_the_remaining_copy_time_is_that_of_the_slowest_member() -> None:
     slow, quick = {"missing_chunks": 3000, "copied_per_min": 750}, {"missing_chunks": 120, "copied_per_min": 60}
     assert disks(slow, quick, content_bytes=50 << 20)["to_copy"] == {
-        "chunks": 3120, "bytes": 3120 << 20, "seconds": 240}
+        "chunks": 3120,
+        "bytes": 3120 << 20,
+        "seconds": 240,
+    }
     assert disks(slow, {"missing_chunks": 1})["to_copy"]["seconds"] is None
     assert disks()["to_copy"] == {"chunks": 0, "bytes": 0, "seconds": 0}
 

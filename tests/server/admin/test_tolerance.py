@@ -23,29 +23,62 @@ from raftmft.server.autoscaling.policy import Pods, why_not_fewer
 def facts(members: str, **changes: Any) -> Facts:
     """Each word describes one voter in a zone of its own: "ok", "full", "cut", a mode, a condition or a share."""
     words = {f"n-{number}": word for number, word in enumerate(members.split())}
-    rows = [MemberRow(name, name, "h", 1, 1, 1, "f", word if word in ("witness", "draining", "leaving") else "active",
-                      zone=name) for name, word in words.items()]
-    loads = {name: {"has_quorum": True, "share": Share.__members__.get(word.upper(), Share.COMPLETE),
-                    "disk": Disk.FULL if word == "full" else Disk.FINE, "has_broken_link": word == "cut"}
-             for name, word in words.items()}
+    rows = [
+        MemberRow(
+            name, name, "h", 1, 1, 1, "f", word if word in ("witness", "draining", "leaving") else "active", zone=name
+        )
+        for name, word in words.items()
+    ]
+    loads = {
+        name: {
+            "has_quorum": True,
+            "share": Share.__members__.get(word.upper(), Share.COMPLETE),
+            "disk": Disk.FULL if word == "full" else Disk.FINE,
+            "has_broken_link": word == "cut",
+        }
+        for name, word in words.items()
+    }
     health = {name: Health(Condition(word), "why") for name, word in words.items() if word in list(Condition)}
-    return replace(Facts("c", rows, dict.fromkeys(words, "alive"), loads, {}, "n-0", 1, 1, True, 3, 50, list(words),
-                         health=health), **changes)
+    return replace(
+        Facts(
+            "c", rows, dict.fromkeys(words, "alive"), loads, {}, "n-0", 1, 1, True, 3, 50, list(words), health=health
+        ),
+        **changes,
+    )
 
 
-@pytest.mark.parametrize(("members", "replicas", "tolerated", "note"), [
-    ("ok ok ok", 3, 1, ""), ("ok ok ok", 2, 1, ""), ("ok ok ok", 1, 0, "only 1 copy"),
-    ("ok ok ok ok ok", 3, 2, ""), ("ok ok ok ok ok", 2, 1, "only 2 copies"), ("ok " * 7, 3, 2, "only 3 copies"),
-    ("ok ok ok ok slow", 3, 1, ""), ("ok ok ok ok slow", 2, 0, "only 1 copy"),
-    ("ok ok unchecked", 3, 1, ""), ("ok ok unchecked", 2, 0, "on n-2"), ("ok unchecked unchecked", 3, 0, "n-1, n-2"),
-    ("trailing trailing trailing", 3, 1, ""), ("ok trailing unchecked", 3, 0, "n-1, n-2"),
-    ("ok ok ok ok trailing", 3, 1, "on n-4"), ("ok ok ok ok short", 3, 1, "only 2 copies"),
-    ("ok ok ok stalled unchecked", 3, 0, "on n-4"), ("ok ok witness", 3, 1, ""), ("ok trailing witness", 3, 0, "n-1"),
-    ("ok ok full", 3, 0, "stored on 2 members"), ("ok draining draining", 3, 0, "served by 1 member"),
-    ("ok cut cut", 3, 0, "links of n-1, n-2"), ("ok ok ok cut cut", 3, 1, "links"),
-    ("lost lost lost", 3, 0, "on no member"), ("unreported unreported ok", 3, 1, "")])
+@pytest.mark.parametrize(
+    ("members", "replicas", "tolerated", "note"),
+    [
+        ("ok ok ok", 3, 1, ""),
+        ("ok ok ok", 2, 1, ""),
+        ("ok ok ok", 1, 0, "only 1 copy"),
+        ("ok ok ok ok ok", 3, 2, ""),
+        ("ok ok ok ok ok", 2, 1, "only 2 copies"),
+        ("ok " * 7, 3, 2, "only 3 copies"),
+        ("ok ok ok ok slow", 3, 1, ""),
+        ("ok ok ok ok slow", 2, 0, "only 1 copy"),
+        ("ok ok unchecked", 3, 1, ""),
+        ("ok ok unchecked", 2, 0, "on n-2"),
+        ("ok unchecked unchecked", 3, 0, "n-1, n-2"),
+        ("trailing trailing trailing", 3, 1, ""),
+        ("ok trailing unchecked", 3, 0, "n-1, n-2"),
+        ("ok ok ok ok trailing", 3, 1, "on n-4"),
+        ("ok ok ok ok short", 3, 1, "only 2 copies"),
+        ("ok ok ok stalled unchecked", 3, 0, "on n-4"),
+        ("ok ok witness", 3, 1, ""),
+        ("ok trailing witness", 3, 0, "n-1"),
+        ("ok ok full", 3, 0, "stored on 2 members"),
+        ("ok draining draining", 3, 0, "served by 1 member"),
+        ("ok cut cut", 3, 0, "links of n-1, n-2"),
+        ("ok ok ok cut cut", 3, 1, "links"),
+        ("lost lost lost", 3, 0, "on no member"),
+        ("unreported unreported ok", 3, 1, ""),
+    ],
+)
 def test_the_failure_tolerance_is_the_lowest_of_its_limits(
-        members: str, replicas: int, tolerated: int, note: str) -> None:
+    members: str, replicas: int, tolerated: int, note: str
+) -> None:
     status = describe(facts(members, replicas=replicas))
     assert status["can_lose"]["members"] == tolerated
     assert note in status["can_lose_note"] and bool(note) == bool(status["can_lose_note"])
@@ -85,17 +118,30 @@ def test_a_cluster_that_cannot_commit_has_no_quorum() -> None:
     assert (status["verdict"], status["can_lose"]["members"]) == ("no-quorum", 0)
 
 
-@pytest.mark.parametrize(("able", "pending", "commits_per_sample", "times", "is_blocked"), [
-    ("ab", 0, 0, range(9), False), ("a", 0, 0, range(9), True), ("abc", 1, 0, range(9), True),
-    ("a", 1, 1, range(9), False), ("a", 1, 0, range(4), False), ("a", 1, 0, (0, 60), False)],
-    ids=["idle", "idle without a majority", "stuck entry", "progress", "election", "paused process"])
+@pytest.mark.parametrize(
+    ("able", "pending", "commits_per_sample", "times", "is_blocked"),
+    [
+        ("ab", 0, 0, range(9), False),
+        ("a", 0, 0, range(9), True),
+        ("abc", 1, 0, range(9), True),
+        ("a", 1, 1, range(9), False),
+        ("a", 1, 0, range(4), False),
+        ("a", 1, 0, (0, 60), False),
+    ],
+    ids=["idle", "idle without a majority", "stuck entry", "progress", "election", "paused process"],
+)
 def test_commits_count_as_blocked_after_a_lasting_stall_or_loss_of_the_majority(
-        able, pending, commits_per_sample, times, is_blocked) -> None:
+    able, pending, commits_per_sample, times, is_blocked
+) -> None:
     watch, index = CommitWatch(lambda voter: voter in able), 7
     for now in times:
         index += commits_per_sample
-        watch.observe(SimpleNamespace(configuration=SimpleNamespace(voters="abc"), commit_index=index,
-                                      last_index=index + pending), now)
+        watch.observe(
+            SimpleNamespace(
+                configuration=SimpleNamespace(voters="abc"), commit_index=index, last_index=index + pending
+            ),
+            now,
+        )
     assert watch.is_blocked(index) == is_blocked and not watch.is_blocked(index + 1)
 
 

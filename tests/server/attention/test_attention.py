@@ -46,12 +46,21 @@ def test_an_event_needs_attention_once_it_keeps_failing_and_until_it_is_retried(
         assert not entries()
         fail(r, 1, 1000)
     assert entries()["retrying-events"][1:5] == (
-        1, "1 event of rule r keeps failing and is being retried: HTTP 503",
-        "raftmft event list --waiting --rule r", "r")
+        1,
+        "1 event of rule r keeps failing and is being retried: HTTP 503",
+        "raftmft event list --waiting --rule r",
+        "r",
+    )
     fail(r, 1)
-    assert [entry[:5] for entry in entries().values()] == [(
-        "failed-events", 1, "1 event of rule r failed and will not be retried automatically.",
-        "raftmft event list --failed --rule r", "r")]
+    assert [entry[:5] for entry in entries().values()] == [
+        (
+            "failed-events",
+            1,
+            "1 event of rule r failed and will not be retried automatically.",
+            "raftmft event list --failed --rule r",
+            "r",
+        )
+    ]
     r.ok(EventRetry((1,), False))
     assert not entries(2 * OVERDUE_MS)
 
@@ -65,8 +74,11 @@ def test_an_old_event_is_overdue_or_retrying_but_not_both(r, entries):
     late = entries(OVERDUE_MS + 1000)
     assert late["retrying-events"].name == "e"
     assert late["overdue-events"][1:5] == (
-        4, "4 events of rules a, b, c and 1 more have been waiting for more than 15 minutes.",
-        "raftmft event list --waiting", "")
+        4,
+        "4 events of rules a, b, c and 1 more have been waiting for more than 15 minutes.",
+        "raftmft event list --waiting",
+        "",
+    )
 
 
 def test_a_long_queue_is_not_read_to_its_end(r, entries, monkeypatch):
@@ -104,7 +116,8 @@ def test_a_failing_inspector_is_shown_until_it_works_or_its_rule_changes(r, entr
     for fix in (lambda: outages.inspected("scan", version, ""), lambda: r.rule("scan", ("inspect",), enabled=False)):
         outages.inspected("scan", version, "no\x1b answer")
         assert entries()["failing-inspectors"].text == (
-            "Uploads are being refused because rule scan cannot inspect them: no\\u001b answer")
+            "Uploads are being refused because rule scan cannot inspect them: no\\u001b answer"
+        )
         fix()
         assert not entries()
 

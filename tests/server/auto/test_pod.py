@@ -17,9 +17,16 @@ LABELED = {"metadata": {"labels": {"example.com/zone": "eu-1a"}}}
 FAILURE = RaftmftError("HTTP 403")
 
 
-@pytest.mark.parametrize(("answers", "warning"), [
-    ([LABELED], ""), ([FAILURE, FAILURE, LABELED], ""), ([FAILURE] * 3, "HTTP 403"), ([None], "no such node"),
-    ([{"metadata": {}}], "no such label")])
+@pytest.mark.parametrize(
+    ("answers", "warning"),
+    [
+        ([LABELED], ""),
+        ([FAILURE, FAILURE, LABELED], ""),
+        ([FAILURE] * 3, "HTTP 403"),
+        ([None], "no such node"),
+        ([{"metadata": {}}], "no such label"),
+    ],
+)
 def test_the_zone_is_that_of_the_machine_and_a_failure_does_not_stop_the_start(monkeypatch, caplog, answers, warning):
     remaining = iter(answers)
 
@@ -39,8 +46,10 @@ def test_a_zone_label_needs_the_name_of_the_machine():
         pod.adapt_settings(SETTINGS, VARIABLES | {pod.MACHINE: ""})
 
 
-@pytest.mark.parametrize(("user_id", "given", "used"), [
-    (1000680000, "raftmft", "1000680000"), (0, "raftmft", "raftmft"), (1234, "raftmft-command", "raftmft-command")])
+@pytest.mark.parametrize(
+    ("user_id", "given", "used"),
+    [(1000680000, "raftmft", "1000680000"), (0, "raftmft", "raftmft"), (1234, "raftmft-command", "raftmft-command")],
+)
 def test_the_image_user_as_command_user_maps_to_any_non_root_uid(monkeypatch, user_id, given, used):
     monkeypatch.setattr(os, "geteuid", lambda: user_id)
     assert pod.adapt_settings(replace(SETTINGS, command_user=given), {}).command_user == used

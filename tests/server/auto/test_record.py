@@ -34,8 +34,14 @@ def record(tmp_path):
 
 @pytest.fixture
 def variables(record):
-    return {"RAFTMFT_PEERS": "127.0.0.1", "RAFTMFT_JOIN_SECRET": "x" * 32, "RAFTMFT_SET_NAME": "files-0",
-            "RAFTMFT_SET_ADVERTISE": "127.0.0.1", "RAFTMFT_FOUNDERS": "1", "RAFTMFT_CLUSTER_RECORD": str(record)}
+    return {
+        "RAFTMFT_PEERS": "127.0.0.1",
+        "RAFTMFT_JOIN_SECRET": "x" * 32,
+        "RAFTMFT_SET_NAME": "files-0",
+        "RAFTMFT_SET_ADVERTISE": "127.0.0.1",
+        "RAFTMFT_FOUNDERS": "1",
+        "RAFTMFT_CLUSTER_RECORD": str(record),
+    }
 
 
 @pytest.fixture
@@ -147,7 +153,8 @@ def test_a_superseded_member_waits_even_if_the_record_becomes_unavailable(variab
 
 
 def test_a_member_starts_without_the_record_and_stops_if_it_turns_out_to_be_superseded(
-        variables, volume, record, monkeypatch):
+    variables, volume, record, monkeypatch
+):
     make_member(volume, OLD)
     record.write_text(NEW)
     moved, stopped = record.parent.rename(record.parent.with_name("away")), threading.Event()

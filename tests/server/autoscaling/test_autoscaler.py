@@ -37,17 +37,39 @@ def member_row(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     ROWS.clear()
 
 
-def cluster(members: int, sessions: int = 0, *, zones: str = "", copies: int = 3, state: str = "alive",
-            mode: str = "active", **load: Any) -> Facts:
+def cluster(
+    members: int,
+    sessions: int = 0,
+    *,
+    zones: str = "",
+    copies: int = 3,
+    state: str = "alive",
+    mode: str = "active",
+    **load: Any,
+) -> Facts:
     """Returns a cluster whose sessions are on files-0. `state`, `mode` and `load` are those of files-1."""
     names = [f"files-{number}" for number in range(members)]
-    rows = [replace(ROWS[0], id=name, name=name, zone=zones[number:number + 1], mode=mode if number == 1 else "active")
-            for number, name in enumerate(names)]
+    rows = [
+        replace(ROWS[0], id=name, name=name, zone=zones[number : number + 1], mode=mode if number == 1 else "active")
+        for number, name in enumerate(names)
+    ]
     loads = {name: asdict(HEALTHY) for name in names}
     loads["files-0"]["sessions"] = sessions
     loads["files-1"] |= load
-    return Facts("files", rows, dict.fromkeys(names, "alive") | {"files-1": state}, loads, {}, "files-0", 1, 1, True,
-                 copies, 100, names)
+    return Facts(
+        "files",
+        rows,
+        dict.fromkeys(names, "alive") | {"files-1": state},
+        loads,
+        {},
+        "files-0",
+        1,
+        1,
+        True,
+        copies,
+        100,
+        names,
+    )
 
 
 def sizes(replicas: int, *samples: tuple[int, int], members: int = 0) -> list[int]:
@@ -84,7 +106,9 @@ def test_the_minimum_is_restored_unless_the_cluster_is_being_shut_down(replicas:
 
 def test_a_paused_cluster_keeps_its_members() -> None:
     assert decide(POLICY, Pods("files", 4), cluster(4), True, Trend(4, -1, 0), 999)[:2] == (
-        4, "the load is low, but the cluster is paused")
+        4,
+        "the load is low, but the cluster is paused",
+    )
 
 
 def test_the_last_reported_sessions_of_a_dead_member_do_not_count() -> None:
@@ -99,14 +123,26 @@ def test_the_highest_member_stays_while_a_lower_pod_is_not_a_member() -> None:
     assert why_not_fewer(Pods("files", 5), facts) == "files-2 is not a member"
 
 
-@pytest.mark.parametrize(("members", "options", "reason"), [
-    (4, {}, ""), (4, {"zones": "abca"}, ""), (4, {"zones": "abcd"}, ""), (4, {"mode": "standby"}, ""),
-    (5, {}, "files-4 has not left yet"), (4, {"state": "suspect"}, "member files-1 is suspect"),
-    (4, {"missing_chunks": 1}, "content is being copied"), (4, {"mode": "draining"}, "files-1 is drained"),
-    (4, {"mode": "leaving"}, "files-1 is leaving"), (4, {"copies": 4}, "each file needs 4 copies"),
-    (4, {"mode": "witness"}, "each file needs 3 copies"), (4, {"zones": "aabc"}, "fewer zones"),
-    (4, {"room_mib": 18_000}, ""), (4, {"room_mib": 17_000}, "files-1 has too little disk space"),
-    (4, {"room_mib": 40_000, "zones": "abcb"}, "files-1 has too little disk space")])
+@pytest.mark.parametrize(
+    ("members", "options", "reason"),
+    [
+        (4, {}, ""),
+        (4, {"zones": "abca"}, ""),
+        (4, {"zones": "abcd"}, ""),
+        (4, {"mode": "standby"}, ""),
+        (5, {}, "files-4 has not left yet"),
+        (4, {"state": "suspect"}, "member files-1 is suspect"),
+        (4, {"missing_chunks": 1}, "content is being copied"),
+        (4, {"mode": "draining"}, "files-1 is drained"),
+        (4, {"mode": "leaving"}, "files-1 is leaving"),
+        (4, {"copies": 4}, "each file needs 4 copies"),
+        (4, {"mode": "witness"}, "each file needs 3 copies"),
+        (4, {"zones": "aabc"}, "fewer zones"),
+        (4, {"room_mib": 18_000}, ""),
+        (4, {"room_mib": 17_000}, "files-1 has too little disk space"),
+        (4, {"room_mib": 40_000, "zones": "abcb"}, "files-1 has too little disk space"),
+    ],
+)
 def test_a_refused_scale_in_gives_its_reason(members: int, options: dict[str, Any], reason: str) -> None:
     found = why_not_fewer(Pods("files", 4), cluster(members, **options))
     assert reason in found and bool(reason) == bool(found)
@@ -123,8 +159,17 @@ class Api:
         self.generation = 1
         self.metadata: dict[str, Any] = {}
         self.status: dict[str, Any] = {}
-        self.annotations = {ANNOTATION: json.dumps({
-            "minReplicas": 3, "maxReplicas": 7, "sessionsPerMember": 10, "scaleUpSeconds": 0, "scaleDownSeconds": 0})}
+        self.annotations = {
+            ANNOTATION: json.dumps(
+                {
+                    "minReplicas": 3,
+                    "maxReplicas": 7,
+                    "sessionsPerMember": 10,
+                    "scaleUpSeconds": 0,
+                    "scaleDownSeconds": 0,
+                }
+            )
+        }
 
     def stateful_set_path(self, name: str) -> str:
         return f"/sets/{name}"
@@ -137,11 +182,21 @@ class Api:
             if self.refusal:
                 raise self.refusal
             self.replicas = body["spec"]["replicas"]
-        return {"metadata": {"resourceVersion": "7", "annotations": self.annotations, "generation": self.generation,
-                             **self.metadata},
-                "spec": {"replicas": self.replicas},
-                "status": {"observedGeneration": self.generation, "replicas": self.replicas,
-                           "updatedReplicas": self.replicas if self.updated else 1, **self.status}}
+        return {
+            "metadata": {
+                "resourceVersion": "7",
+                "annotations": self.annotations,
+                "generation": self.generation,
+                **self.metadata,
+            },
+            "spec": {"replicas": self.replicas},
+            "status": {
+                "observedGeneration": self.generation,
+                "replicas": self.replicas,
+                "updatedReplicas": self.replicas if self.updated else 1,
+                **self.status,
+            },
+        }
 
 
 @pytest.fixture
@@ -155,8 +210,9 @@ def run_rounds(*facts: Facts, seconds_apart: float = 0, is_paused: bool = False)
     """Runs a round for each of the facts, and returns what was reported about the task's health."""
     reported: list[str] = []
     current = [facts[0]]
-    autoscaler = Autoscaler(ScaledSet("files"), lambda: current[0], lambda: is_paused,
-                            lambda _, error: reported.append(error))
+    autoscaler = Autoscaler(
+        ScaledSet("files"), lambda: current[0], lambda: is_paused, lambda _, error: reported.append(error)
+    )
     clock = trio.testing.MockClock()
 
     async def main() -> None:
@@ -176,17 +232,25 @@ def test_a_decision_is_applied_and_logged(api: Api, caplog: pytest.LogCaptureFix
     run_rounds(cluster(5), cluster(5))
     assert api.replicas == 5 and caplog.messages == [
         "autoscaler: scaled from 3 to 5 pods: 42 sessions, with a target of 10 per member",
-        "autoscaler: keeping 5 pods: the load is low, but the pods are being updated"]
+        "autoscaler: keeping 5 pods: the load is low, but the pods are being updated",
+    ]
     api.updated = True
     run_rounds(cluster(5))
     assert api.replicas == 4
 
 
-@pytest.mark.parametrize(("change", "is_paused"), [
-    ({}, True), ({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}, False),
-    ({"status": {"observedGeneration": 0}}, False), ({"status": {"updateRevision": "new"}}, False)])
+@pytest.mark.parametrize(
+    ("change", "is_paused"),
+    [
+        ({}, True),
+        ({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}, False),
+        ({"status": {"observedGeneration": 0}}, False),
+        ({"status": {"updateRevision": "new"}}, False),
+    ],
+)
 def test_no_pod_is_removed_during_a_pause_a_deletion_or_an_update(
-        api: Api, change: dict[str, Any], is_paused: bool) -> None:
+    api: Api, change: dict[str, Any], is_paused: bool
+) -> None:
     vars(api).update(change, replicas=5)
     run_rounds(cluster(5), is_paused=is_paused)
     assert api.replicas == 5
@@ -205,10 +269,16 @@ def test_an_election_or_a_round_without_a_quorum_restarts_the_window(api: Api) -
     assert api.replicas == 5
 
 
-@pytest.mark.parametrize(("change", "error"), [
-    ({"refusal": AccessDenied("HTTP 403")}, "restore the Role files"), ({"has_hpa": True}, "kubectl delete hpa files"),
-    ({"annotations": {ANNOTATION: "{}"}}, "is not valid"), ({"refusal": Conflict("HTTP 409")}, ""),
-    ({"annotations": {}}, "")])
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ({"refusal": AccessDenied("HTTP 403")}, "restore the Role files"),
+        ({"has_hpa": True}, "kubectl delete hpa files"),
+        ({"annotations": {ANNOTATION: "{}"}}, "is not valid"),
+        ({"refusal": Conflict("HTTP 409")}, ""),
+        ({"annotations": {}}, ""),
+    ],
+)
 def test_only_a_persistent_failure_is_reported(api: Api, change: dict[str, Any], error: str) -> None:
     vars(api).update(change)
     assert not any(run_rounds(*[cluster(3, 42)] * (FAILURES_TO_REPORT - 1)))

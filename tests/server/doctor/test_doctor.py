@@ -38,16 +38,37 @@ async def test_doctor_reports_each_problem_of_a_host_with_advice(tmp_path, monke
     monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
     monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
     rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
-    facts = Facts("c", rows, dict.fromkeys("ab", "alive"), {"a": {}, "b": {}}, {}, "a", 1, 1, True, 3, 0,
-                  is_replicas_set=True, health={"b": Health(Condition.SLOW, "why")})
-    parts = SimpleNamespace(members=lambda: rows, handle=lambda *_: None, request=request,
-                            hears=bool, answers_by_udp=works,
-                            facts=lambda: facts)
+    facts = Facts(
+        "c",
+        rows,
+        dict.fromkeys("ab", "alive"),
+        {"a": {}, "b": {}},
+        {},
+        "a",
+        1,
+        1,
+        True,
+        3,
+        0,
+        is_replicas_set=True,
+        health={"b": Health(Condition.SLOW, "why")},
+    )
+    parts = SimpleNamespace(
+        members=lambda: rows,
+        handle=lambda *_: None,
+        request=request,
+        hears=bool,
+        answers_by_udp=works,
+        facts=lambda: facts,
+    )
     soon = Validity.from_seconds(0, time.time() + 3 * 86400)
-    findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, lambda: soon,
-                                   host_limit_s=60).examine()
+    findings = await doctor.Doctor(
+        "a", settings, data_dir, parts, parts, parts, works, True, lambda: soon, host_limit_s=60
+    ).examine()
     assert {one.check: one.verdict for one in findings} == {
-        **dict.fromkeys(("node", "disks", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
+        **dict.fromkeys(("node", "disks", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"),
+        "clock of b": clock,
         **dict.fromkeys(("last stop", "versions", "admin port", "free space", "open files", "copies"), "warning"),
-        **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address", "health"), "problem")}
+        **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address", "health"), "problem"),
+    }
     assert all(bool(one.advice) == (one.verdict != "ok") for one in findings)

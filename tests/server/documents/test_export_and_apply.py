@@ -53,7 +53,7 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
 
 
 def test_every_configuration_table_is_exported_or_listed_as_omitted(cluster: Cluster) -> None:
-    tables = {name for name, in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    tables = {name for (name,) in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
     assert tables == {table.name for table in TABLES}
     configuration = {table.name for table in TABLES if table.is_configuration}
     accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT}
@@ -77,9 +77,15 @@ async def test_only_existing_items_are_listed_as_omitted(cluster: Cluster) -> No
     await cluster.do("POST", "/admins", name="eve", role="admin")
     await cluster.do("POST", "/holds", name="case", path="/ann")
     await cluster.do("POST", "/bans", network="192.0.2.1", ttl_s=60)
-    named = ["seeds of one-time codes, the second factor of 1 user (ann)", "passwords of 1 user (ann)",
-             "administrators (eve)", "admin tokens (keeper1, keeper2)", "keepers (token", "legal holds (case)",
-             "temporary bans (192.0.2.1/32)"]
+    named = [
+        "seeds of one-time codes, the second factor of 1 user (ann)",
+        "passwords of 1 user (ann)",
+        "administrators (eve)",
+        "admin tokens (keeper1, keeper2)",
+        "keepers (token",
+        "legal holds (case)",
+        "temporary bans (192.0.2.1/32)",
+    ]
     assert await left_out() == named
     assert await left_out("true") == [line for line in named if "passwords" not in line]
 
@@ -149,8 +155,12 @@ def test_a_repeated_reference_is_read_once(tmp_path: Path, monkeypatch) -> None:
 @pytest.mark.slow
 async def test_a_reference_is_refused_where_no_secret_belongs(cluster: Cluster) -> None:
     cluster.provide("s", "HUSH")
-    for text in ("options: {https.site_name: {file: s}}", "users: {ann: {keys: [{file: s}]}}",
-                 "connections: {bank: {url: {file: s}}}", "folders: {file: {quota_bytes: {file: s}}}"):
+    for text in (
+        "options: {https.site_name: {file: s}}",
+        "users: {ann: {keys: [{file: s}]}}",
+        "connections: {bank: {url: {file: s}}}",
+        "folders: {file: {quota_bytes: {file: s}}}",
+    ):
         line = await cluster.refusal(text)
         assert "only secrets take" in line and "HUSH" not in line
     assert "put quotes" in await cluster.refusal("options: {https.site_name: [Files: test]}")
@@ -195,7 +205,8 @@ async def test_a_file_removes_a_second_factor_only_if_it_says_so(cluster: Cluste
     await cluster.apply_file("users: {ann: {totp: {file: seed}}}")
     assert (await cluster.apply_file("users: {ann: }", prune=True))["changes"] == []
     assert (await cluster.apply_file("users: {ann: {totp: no}}"))["losses"] == [
-        "change user ann: it no longer needs a one-time code"]
+        "change user ann: it no longer needs a one-time code"
+    ]
     assert cluster.machine.totp.get("ann") is None
 
 
@@ -210,8 +221,10 @@ async def test_a_new_user_is_never_enabled_before_its_protections_exist(cluster:
 
     cluster.execute = watched
     cluster.provide("seed", SEED)
-    await cluster.apply_file("users: {ann: {totp: {file: seed}}}\nretention: {/ann: {trash_s: 1d}}\n"
-                             "rules: {scan: {on: inspect, actions: 'icap url=icap://scanner/av'}}")
+    await cluster.apply_file(
+        "users: {ann: {totp: {file: seed}}}\nretention: {/ann: {trash_s: 1d}}\n"
+        "rules: {scan: {on: inspect, actions: 'icap url=icap://scanner/av'}}"
+    )
     assert set(seen) == {(True, 1, 1)}
 
 
@@ -246,7 +259,10 @@ async def test_other_resources_without_their_secrets_let_nobody_in(cluster: Clus
         oidc: {issuer: https://id.example, client_id: x, grants: a=admin, client_secret: {file: oidc}}
         users: {ann: {password_hash: {file: hash}}}""")
     assert [line.partition("provide ")[2].partition(" and")[0] for line in done["warnings"]] == [
-        "the environment variable NO_SUCH_VARIABLE", "the file hash", "the file oidc"]
+        "the environment variable NO_SUCH_VARIABLE",
+        "the file hash",
+        "the file oidc",
+    ]
     assert cluster.machine.admins.provider() is None and cluster.machine.users.get("ann").password_hash is None
 
 
@@ -267,9 +283,14 @@ async def test_a_dry_run_proposes_nothing(cluster: Cluster) -> None:
     assert cluster.commands == []
 
 
-@pytest.mark.parametrize("text", [
-    "users: {a: {totp: HUSH}}", "directories: {d: {servers: ldaps://h, base: dc=x, bind_password: HUSH}}",
-    "oidc: {issuer: https://a, client_id: x, grants: a=admin, client_secret: HUSH}"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "users: {a: {totp: HUSH}}",
+        "directories: {d: {servers: ldaps://h, base: dc=x, bind_password: HUSH}}",
+        "oidc: {issuer: https://a, client_id: x, grants: a=admin, client_secret: HUSH}",
+    ],
+)
 async def test_a_secret_in_the_file_is_refused_and_not_repeated(cluster: Cluster, text: str) -> None:
     line = await cluster.refusal(text)
     assert "{file: PATH}" in line and "HUSH" not in line
@@ -286,9 +307,13 @@ async def test_the_api_refuses_an_unresolved_file_as_a_secret(cluster: Cluster, 
     assert secrets_of(cluster, "hook") == ["@hook.secret"]
 
 
-@pytest.mark.parametrize(("method", "path", "field", "body"), [
-    ("POST", "/directories", "bind_password", {"servers": ["ldaps://h"], "base": "dc=x", "bind_dn": "cn=r"}),
-    ("PUT", "/oidc", "client_secret", {"issuer": "https://a", "client_id": "x", "grants": ["a=admin"]})])
+@pytest.mark.parametrize(
+    ("method", "path", "field", "body"),
+    [
+        ("POST", "/directories", "bind_password", {"servers": ["ldaps://h"], "base": "dc=x", "bind_dn": "cn=r"}),
+        ("PUT", "/oidc", "client_secret", {"issuer": "https://a", "client_id": "x", "grants": ["a=admin"]}),
+    ],
+)
 async def test_the_panel_refuses_a_file_name_as_a_password(cluster: Cluster, method, path, field, body) -> None:
     def request(name: str, secret: str) -> dict[str, object]:
         return {**body, field: secret} | ({"name": name} if method == "POST" else {})
@@ -317,8 +342,13 @@ async def test_pruning_touches_only_the_sections_of_the_file(cluster: Cluster) -
     assert (await cluster.apply_file(released, prune=True))["changes"] == []
     done = await cluster.apply_file("{folders: , rules: , retention: , user_cas: , bans: }", prune=True)
     assert sorted(done["changes"]) == [
-        "remove ban 192.0.2.0/24", "remove folder in", "remove folder old", "remove retention of /:in",
-        "remove rule scan", "remove user-ca ca"]
+        "remove ban 192.0.2.0/24",
+        "remove folder in",
+        "remove folder old",
+        "remove retention of /:in",
+        "remove rule scan",
+        "remove user-ca ca",
+    ]
     assert "remove rule scan: uploads are published without its inspection, including pending files" in done["losses"]
     assert [ban.network for ban in cluster.machine.bans.active()] == ["198.51.100.1/32"]
 
@@ -326,7 +356,8 @@ async def test_pruning_touches_only_the_sections_of_the_file(cluster: Cluster) -
 async def test_pruning_names_the_rule_that_it_breaks(cluster: Cluster) -> None:
     await cluster.apply_file(PROTECTED)
     assert (await cluster.apply_file("groups: {}", prune=True, dry_run=True))["losses"] == [
-        "remove group partners: rule scan names it; without it, its inspection (virus scan) applies to nobody"]
+        "remove group partners: rule scan names it; without it, its inspection (virus scan) applies to nobody"
+    ]
 
 
 async def test_only_pruning_lifts_a_revocation(cluster: Cluster) -> None:
@@ -334,7 +365,8 @@ async def test_only_pruning_lifts_a_revocation(cluster: Cluster) -> None:
     older = f"user_cas: {{ca: {{key: {key_line()}}}}}"
     assert (await cluster.apply_file(older))["changes"] == []
     assert (await cluster.apply_file(older, prune=True))["losses"] == [
-        "change user-ca ca: serial 7 is no longer revoked"]
+        "change user-ca ca: serial 7 is no longer revoked"
+    ]
 
 
 async def test_apply_can_swap_the_source_and_target_of_an_archive_policy(cluster: Cluster) -> None:
@@ -356,10 +388,23 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
     assert "ca: revoke a serial" in await cluster.refusal(PROTECTED.replace("serial 7", "number 7"))
 
 
-@pytest.mark.parametrize(("section", "status"), [
-    ("user_oidc", 403), ("mail", 403), ("acme", 403),
-    ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
-    ("user_cas", 200), ("bans", 200), ("users", 200)])
+@pytest.mark.parametrize(
+    ("section", "status"),
+    [
+        ("user_oidc", 403),
+        ("mail", 403),
+        ("acme", 403),
+        ("rules", 403),
+        ("retention", 403),
+        ("oidc", 403),
+        ("syslog", 403),
+        ("directories", 403),
+        ("options", 403),
+        ("user_cas", 200),
+        ("bans", 200),
+        ("users", 200),
+    ],
+)
 @pytest.mark.slow
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:
     cluster.caller = Caller("someone", "operator")
@@ -389,10 +434,18 @@ async def test_booleans_are_spelt_alike_everywhere(cluster: Cluster, word: str) 
     assert machine.catalog.show("directory", "d")["require_group"] is True
 
 
-@pytest.mark.parametrize(("text", "is_valid"), [
-    ("users: {a: {quota_bytes: 1 GiB, enabled: 'no', groups: g, totp: {env: X}}, b: }", True),
-    ("{options: {login.limit_s: 20}, oidc: {}, bans: }", True), ("user: {}", False), ("users: {a: {quota: 1}}", False),
-    ("users: {a: {totp: SEED}}", False), ("options: {colour: 1}", False), ("oidc: {issuer: x}", False)])
+@pytest.mark.parametrize(
+    ("text", "is_valid"),
+    [
+        ("users: {a: {quota_bytes: 1 GiB, enabled: 'no', groups: g, totp: {env: X}}, b: }", True),
+        ("{options: {login.limit_s: 20}, oidc: {}, bans: }", True),
+        ("user: {}", False),
+        ("users: {a: {quota: 1}}", False),
+        ("users: {a: {totp: SEED}}", False),
+        ("options: {colour: 1}", False),
+        ("oidc: {issuer: x}", False),
+    ],
+)
 def test_the_schema_describes_the_file(text: str, is_valid: bool) -> None:
     assert jsonschema.Draft202012Validator(schema()).is_valid(yaml.safe_load(text)) == is_valid
 

@@ -63,8 +63,14 @@ async def test_a_conflict_with_unlisted_items_refuses_the_whole_document(tmp_pat
     site = Cluster(tmp_path)
     rule = {"on": ["upload"], "actions": ["delete"]}
     archive = {name: {"expire_s": "9d", "archive": f"/:{name}"} for name in "abc"}
-    await apply(site, {"folders": {name: {} for name in "abc"}, "rules": dict.fromkeys("uvwxyz", rule),
-                       "retention": {"/:a": archive["b"], "/:b": archive["c"]}})
+    await apply(
+        site,
+        {
+            "folders": {name: {} for name in "abc"},
+            "rules": dict.fromkeys("uvwxyz", rule),
+            "retention": {"/:a": archive["b"], "/:b": archive["c"]},
+        },
+    )
     new = {"folders": {"new": {}}}
     assert "would be archived back" in await site.refusal(json.dumps(new | {"retention": {"/:c": archive["a"]}}))
     monkeypatch.setattr(excerpt, "MAX_STEPS", 2)

@@ -23,15 +23,20 @@ async def test_a_file_with_only_the_old_name_is_refused(tmp_path):
     assert (await w.apply_file("users: {acme: {max_sessions: 1}}"))["changes"]
 
 
-@pytest.mark.parametrize("stale", [
-    "rules: {r: {'on': [upload], users: [acme], actions: [delete]}}",
-    "rules: {r: {'on': [upload], actions: [copy to=/acme/in/]}}",
-    "expectations: {e: {user: acme, by: '08:00'}}",
-    "groups: {g: {grants: [{folder: f, at: /f, rights: all, subdirectory: /acme}]}}"])
+@pytest.mark.parametrize(
+    "stale",
+    [
+        "rules: {r: {'on': [upload], users: [acme], actions: [delete]}}",
+        "rules: {r: {'on': [upload], actions: [copy to=/acme/in/]}}",
+        "expectations: {e: {user: acme, by: '08:00'}}",
+        "groups: {g: {grants: [{folder: f, at: /f, rights: all, subdirectory: /acme}]}}",
+    ],
+)
 async def test_a_file_that_puts_the_old_name_back_is_refused_unless_it_lists_both_users(tmp_path, stale):
     w = Cluster(tmp_path)
-    await w.apply_file("folders: {f: {}}\n"
-                       "users: {acme: {grants: [{folder: f, at: /f, rights: all, subdirectory: '/{user}'}]}}")
+    await w.apply_file(
+        "folders: {f: {}}\nusers: {acme: {grants: [{folder: f, at: /f, rights: all, subdirectory: '/{user}'}]}}"
+    )
     await w.apply_file(stale)
     w.ok(renaming(w.machine, "acme", "apex"))
     assert "renamed to apex" in await w.refusal(stale)

@@ -43,16 +43,20 @@ class Previewing(Keeps):
     def facts(self):
         members = self.machine.members.list()
         states = {one.id: "dead" if one.name in self.dead else "alive" for one in members}
-        return Facts("test", members, states, self.loads, {"id-n1": 1}, None, 1, 1, True,
-                     self.machine.settings.replicas, 0)
+        return Facts(
+            "test", members, states, self.loads, {"id-n1": 1}, None, 1, 1, True, self.machine.settings.replicas, 0
+        )
 
     def client(self, actor="root", role="admin"):
         async def authenticate(_):
             return Caller(actor, role)
 
         state = SimpleNamespace(machine=self.machine)
-        areas = [*all_previews(state, self, self.facts), SharingApi(state, self, FEATURES),
-                 UsersApi(state, self, FEATURES)]
+        areas = [
+            *all_previews(state, self, self.facts),
+            SharingApi(state, self, FEATURES),
+            UsersApi(state, self, FEATURES),
+        ]
         client = Client([one for area in areas for one in area.operations()], authenticate)
         client.token = "any"
         return client
@@ -61,8 +65,11 @@ class Previewing(Keeps):
         before = self.state()
         impact = await self.client().get(f"{V1}/impact/{command}", **query)
         assert self.state() == before
-        return SimpleNamespace(**impact, lost={one["kind"]: (one["count"], one["bytes"]) for one in impact["losses"]},
-                               text=" ".join(impact["lines"] + impact["warnings"]))
+        return SimpleNamespace(
+            **impact,
+            lost={one["kind"]: (one["count"], one["bytes"]) for one in impact["losses"]},
+            text=" ".join(impact["lines"] + impact["warnings"]),
+        )
 
     def rule(self, name, on, **spec):
         self.ok(RuleSet(name, json.dumps({**READ_HERE, "on": [on], "actions": [{"line": "log"}], **spec})))
@@ -95,8 +102,15 @@ async def test_removing_a_folder_counts_each_kind_of_data_and_names_users_and_ru
     w.rule("scan", "inspect", folders=["f"], hold=True)
     w.hold_back("f/held", 8)
     impact = await w.preview("folder-remove", name="f", force="true")
-    assert impact.lost == {"files": (1, 1), "versions": (1, 2), "trash": (1, 4), "held_files": (1, 8),
-                           "partials": (1, 16), "uploads": (1, 0), "users": (2, 0)}
+    assert impact.lost == {
+        "files": (1, 1),
+        "versions": (1, 2),
+        "trash": (1, 4),
+        "held_files": (1, 8),
+        "partials": (1, 16),
+        "uploads": (1, 0),
+        "users": (2, 0),
+    }
     assert "from 2 users: ann, bob" in impact.text and "retention policy" in impact.refusal
     assert "--force" in (await w.preview("folder-remove", name="f")).refusal
     w.policy(versions=0, trash_s=0)
@@ -125,8 +139,16 @@ async def test_removing_a_user_counts_its_home_and_its_partials_everywhere(w):
     w.hold_back("held", 8)
     w.hold_back("f/held", 128)
     impact = await w.preview("user-remove", name="ann")
-    assert impact.lost == {"files": (1, 1), "versions": (1, 2), "trash": (1, 4), "held_files": (1, 8),
-                           "partials": (2, 48), "sessions": (1, 0), "uploads": (2, 0), "users": (1, 0)}
+    assert impact.lost == {
+        "files": (1, 1),
+        "versions": (1, 2),
+        "trash": (1, 4),
+        "held_files": (1, 8),
+        "partials": (2, 48),
+        "sessions": (1, 0),
+        "uploads": (2, 0),
+        "users": (1, 0),
+    }
     assert "Keeps 1 file waiting for inspection (128 B)" in impact.text
     w.policy("/ann", versions=0, trash_s=0)
     assert "Rule scan names user ann" in (await w.client().do("DELETE", f"{V1}/users/ann"))["warnings"][0]
@@ -142,7 +164,9 @@ async def test_a_manager_previews_only_its_own_users_and_learns_no_rule_names(w)
         assert "1 rule" in answer["warnings"][0] and "secret" not in json.dumps(answer)
     for command in ("user-remove?", "user-disable?", "user-revoke?", "user-key-remove?fingerprint=x&"):
         assert await eve.refused("GET", f"{V1}/impact/{command}name=outsider") == (
-            404, "there is no user outsider; see raftmft user list")
+            404,
+            "there is no user outsider; see raftmft user list",
+        )
     assert (await eve.refused("GET", f"{V1}/impact/group-remove?name=all"))[0] == 403
 
 
@@ -151,8 +175,10 @@ async def test_only_users_without_another_grant_lose_access_and_lifted_limits_ar
     w.do("set group all", networks="192.0.2.0/24")
     w.rule("scan", "inspect", groups=["all"])
     impact = await w.preview("group-remove", name="all")
-    assert impact.lines[1:] == ["Removes access to folder f from 1 user: ann.",
-                                "Removes access to folder g from 2 users: ann, bob."]
+    assert impact.lines[1:] == [
+        "Removes access to folder f from 1 user: ann.",
+        "Removes access to folder g from 2 users: ann, bob.",
+    ]
     assert "Rule scan names group all" in impact.text and "limits of group all (networks)" in impact.text
     impact = await w.preview("group-member-remove", name="all", user="bob")
     assert impact.lines == ["Removes access to folder g from 1 user: bob."] and "Rule scan" in impact.text
@@ -233,7 +259,10 @@ async def test_previews_count_lost_copies_and_the_files_at_risk_in_a_forced_remo
     assert (await w.preview("config-set", key="replicas", value="5")).lost == {}
     assert (await w.preview("member-set-mode", name="n1", mode="witness")).lost == {"copies": (1, 10)}
     assert (await w.preview("member-remove", name="n1", force="true")).lost == {
-        "members": (1, 0), "sessions": (1, 0), "copies": (1, 10)}
+        "members": (1, 0),
+        "sessions": (1, 0),
+        "copies": (1, 10),
+    }
     w.ok(c.ConfigSet("replicas", "2"))
     assert "files_at_risk" not in (await w.preview("member-remove", name="n1", force="true")).lost
     w.dead = {"n2"}

@@ -43,7 +43,7 @@ def fill(w, tree, mount):
 
 def left(w):
     query = " UNION ".join(f"SELECT size FROM {table}" for table in ("inodes", "kept", "events", "partials"))
-    sizes = {size for size, in w.machine._db.execute(query)}
+    sizes = {size for (size,) in w.machine._db.execute(query)}
     return {kind for kind, size in SIZES.items() if size in sizes}
 
 

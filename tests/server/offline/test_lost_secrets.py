@@ -44,8 +44,22 @@ async def test_the_report_names_the_owners_of_lost_secrets(tmp_path: Path) -> No
     cluster.ok(AuditKeySet("public", b"sealed"))
     found = restored(cluster)
     for lines in (difference_lines(found), found.remembered(apply=False), describe(found, False)["lost_secrets"]):
-        assert [words for words in ("(corp)", "staff.invalid", "users.invalid", "(company)", "(bank)", "mail server",
-                                    "ACME", "(hook)", "logs.invalid", "audit key") if words not in str(lines)] == []
+        assert [
+            words
+            for words in (
+                "(corp)",
+                "staff.invalid",
+                "users.invalid",
+                "(company)",
+                "(bank)",
+                "mail server",
+                "ACME",
+                "(hook)",
+                "logs.invalid",
+                "audit key",
+            )
+            if words not in str(lines)
+        ] == []
 
 
 @pytest.mark.parametrize("level", [2, CURRENT.newest])
@@ -56,4 +70,4 @@ def test_a_state_without_secrets_loses_none(tmp_path: Path, level: int) -> None:
 def test_every_table_with_a_sealed_column_is_reported(tmp_path: Path) -> None:
     tables = Cluster(tmp_path).machine.catalog.rows("SELECT tbl_name FROM sqlite_master WHERE instr(sql, 'sealed')")
     reported = {re.findall(r"FROM (\w+)", query)[0] for _, query, _, _ in lost_secrets.IN_TABLES}
-    assert {name for name, in tables} - reported == {"totp", "gateways"}, "only these have sentences elsewhere"
+    assert {name for (name,) in tables} - reported == {"totp", "gateways"}, "only these have sentences elsewhere"

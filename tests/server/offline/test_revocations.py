@@ -32,8 +32,10 @@ class Site(World):
 
     def revocations(self, newer: World) -> list[Revocation]:
         old, new = SavedState(self.machine._db), SavedState(newer.machine._db)
-        return [*AccountComparison(old, new, self.now_ms).revocations(),
-                *authorities.revocations(old, new, self.now_ms)]
+        return [
+            *AccountComparison(old, new, self.now_ms).revocations(),
+            *authorities.revocations(old, new, self.now_ms),
+        ]
 
     def revoke(self, newer: World) -> list[str]:
         """Applies the revocations, and returns the manual steps."""
@@ -79,17 +81,26 @@ def test_old_credentials_are_withdrawn_and_new_ones_are_not_imported(old: Site) 
     old.user("bob")
     old.ok(c.UserTotp("bob", b"old seed"))
     new = old.copied(":memory:")
-    new.change("set", "user", "ann", password_hash="new", keys=[
-        key_line(1), f'from="192.0.2.0/24" {key_line(2)}', f'expiry-time="20200101Z" {key_line(3)}', key_line(9)])
+    new.change(
+        "set",
+        "user",
+        "ann",
+        password_hash="new",
+        keys=[key_line(1), f'from="192.0.2.0/24" {key_line(2)}', f'expiry-time="20200101Z" {key_line(3)}', key_line(9)],
+    )
     new.ok(c.ApiKeyRevoke("ann", api_keys[0]))
     new.ok(c.ApiKeyAdd("ann", "key 0", "9" * 64))
     new.ok(c.UserTotp("bob", b"new seed"))
     assert AccountComparison(SavedState(old.machine._db), SavedState(new.machine._db), 0).newer_credentials() == [
-        "ann", "bob"]
+        "ann",
+        "bob",
+    ]
     old.revoke(new)
     assert old.shown("ann")["enabled"] and old.shown("ann")["password_hash"] == ""
     assert {key.fingerprint: key.sources for key in old.machine.users.keys("ann")} == {
-        parse_key(key_line(1))[1]: (), parse_key(key_line(2))[1]: ("192.0.2.0/24",)}
+        parse_key(key_line(1))[1]: (),
+        parse_key(key_line(2))[1]: ("192.0.2.0/24",),
+    }
     assert [key.id for key in old.machine.api_keys.of_user("ann")] == api_keys[1:]
     assert not old.shown("bob")["enabled"] and old.machine.totp.get("bob").sealed == b"old seed"
 
@@ -134,7 +145,11 @@ def test_restrictions_are_added_but_never_lifted(old: Site) -> None:
     assert old.revoke(new) == ["user eve"]
     ann, eve = old.shown("ann"), old.shown("eve")
     assert (ann["groups"], ann["networks"], ann["links"], ann["read_only"]) == (
-        ["office"], "192.0.2.0/24", "request", True)
+        ["office"],
+        "192.0.2.0/24",
+        "request",
+        True,
+    )
     assert old.machine.profiles.protocols("ann") == ["sftp"]
     assert not old.shown("bob")["enabled"]
     assert (eve["networks"], eve["protocols"], eve["read_only"]) == ("192.0.2.7", "https", True)
@@ -144,11 +159,18 @@ def test_a_withdrawn_grant_is_removed_and_others_stay(old: Site) -> None:
     old.change("add", "folder", "f")
     old.change("add", "user", "ann", grants=[grant(at="/a"), grant(at="/b"), grant("read-only", at="/c")])
     new = old.copied(":memory:")
-    new.change("set", "user", "ann", grants=[grant("read-only", at="/b"), grant("none", "/secret", at="/b"),
-                                             grant(at="/c"), grant(at="/d")])
+    new.change(
+        "set",
+        "user",
+        "ann",
+        grants=[grant("read-only", at="/b"), grant("none", "/secret", at="/b"), grant(at="/c"), grant(at="/d")],
+    )
     old.revoke(new)
-    assert old.shown("ann")["grants"] == [grant("read-only", at="/b"), grant("none", "/secret", at="/b"),
-                                          grant("read-only", at="/c")]
+    assert old.shown("ann")["grants"] == [
+        grant("read-only", at="/b"),
+        grant("none", "/secret", at="/b"),
+        grant("read-only", at="/c"),
+    ]
 
 
 def test_no_combination_of_grants_leaves_a_right_that_either_state_denies(old: Site) -> None:
@@ -158,16 +180,28 @@ def test_no_combination_of_grants_leaves_a_right_that_either_state_denies(old: S
         for kind, name in (("group", "g"), ("group", "h"), ("user", "ann")):
             if rng.random() < share:
                 folder = rng.choice("ffe")
-                site.change("set", kind, name, grants=[
-                    grant(rng.choice(("all", "none", "read-only", "drop-box")), below, folder, at)
-                    for at, below in rng.sample(places, rng.randrange(4))])
+                site.change(
+                    "set",
+                    kind,
+                    name,
+                    grants=[
+                        grant(rng.choice(("all", "none", "read-only", "drop-box")), below, folder, at)
+                        for at, below in rng.sample(places, rng.randrange(4))
+                    ],
+                )
         site.change("set", "user", "ann", groups=[name for name in "gh" if rng.random() < 0.7])
 
     def rights(site: Site) -> set[tuple]:
-        rules = {text: site.machine.profiles.of("ann").view.rule(path(text))
-                 for text in ("in", "in/a", "in/a/a", "in/a/b", "in/a/a/b")}
-        return {(text, rule.mount.folder, rule.mount.at, bit) for text, rule in rules.items() for bit in range(8)
-                if rule.mount.folder and rule.rights >> bit & 1}
+        rules = {
+            text: site.machine.profiles.of("ann").view.rule(path(text))
+            for text in ("in", "in/a", "in/a/a", "in/a/b", "in/a/a/b")
+        }
+        return {
+            (text, rule.mount.folder, rule.mount.at, bit)
+            for text, rule in rules.items()
+            for bit in range(8)
+            if rule.mount.folder and rule.rights >> bit & 1
+        }
 
     for kind, name in (("folder", "e"), ("folder", "f"), ("group", "g"), ("group", "h"), ("user", "ann")):
         old.change("add", kind, name)
@@ -195,21 +229,35 @@ def test_revocations_cover_administrators_tokens_cas_links_and_bans(old: Site) -
     old.change("add", "user", "ann", links="share", protocols="all")
     session = old.login()
     old.put(session, "file")
-    links = [old.ok(c.ShareLinkCreate(session, "share", path("file"), token, old.now_ms + HOUR_MS))["id"]
-             for token in "ab"]
+    links = [
+        old.ok(c.ShareLinkCreate(session, "share", path("file"), token, old.now_ms + HOUR_MS))["id"] for token in "ab"
+    ]
     new = old.copied(":memory:")
-    for command in (c.AdminRemove("removed"), c.AdminSet("lowered", "viewer"), c.AdminSet("raised", "admin"),
-                    c.AdminInvite("reset", "second", HOUR_MS, resets=True), c.AdminInvite("invited", "third", HOUR_MS),
-                    c.AdminTokenRemove("revoked"), c.AdminTokenAdd("revoked", "admin", "9" * 64),
-                    c.UserCaRemove("revoked"), c.UserCaRevoke("kept", "serial 7"), c.ShareLinkRevoke(links[0]),
-                    c.ProviderSet("https://idp", "id", b"new", "", "groups", (("b", "viewer"), ("c", "admin"))),
-                    c.UserProviderSet("https://other", "id", b"new", "", "name"), c.BanAdd("198.51.100.0/24")):
+    for command in (
+        c.AdminRemove("removed"),
+        c.AdminSet("lowered", "viewer"),
+        c.AdminSet("raised", "admin"),
+        c.AdminInvite("reset", "second", HOUR_MS, resets=True),
+        c.AdminInvite("invited", "third", HOUR_MS),
+        c.AdminTokenRemove("revoked"),
+        c.AdminTokenAdd("revoked", "admin", "9" * 64),
+        c.UserCaRemove("revoked"),
+        c.UserCaRevoke("kept", "serial 7"),
+        c.ShareLinkRevoke(links[0]),
+        c.ProviderSet("https://idp", "id", b"new", "", "groups", (("b", "viewer"), ("c", "admin"))),
+        c.UserProviderSet("https://other", "id", b"new", "", "name"),
+        c.BanAdd("198.51.100.0/24"),
+    ):
         new.ok(command)
     old.revoke(new)
     rows = SavedState(old.machine._db).rows
     assert rows("SELECT name, role, enabled, password_hash, invitation FROM admins ORDER BY name") == [
-        ("invited", "operator", 1, "", None), ("lowered", "viewer", 1, "", None), ("raised", "operator", 1, "", None),
-        ("removed", "operator", 0, "", None), ("reset", "operator", 0, "hash", None)]
+        ("invited", "operator", 1, "", None),
+        ("lowered", "viewer", 1, "", None),
+        ("raised", "operator", 1, "", None),
+        ("removed", "operator", 0, "", None),
+        ("reset", "operator", 0, "hash", None),
+    ]
     assert rows("SELECT name FROM admin_tokens") == rows("SELECT name FROM user_cas") == [("kept",)]
     assert rows("SELECT what FROM revoked_proofs") == [("serial 7",)]
     assert rows("SELECT sealed_secret, grants FROM provider") == [(b"old", '[["b", "viewer"]]')]
@@ -220,8 +268,16 @@ def test_revocations_cover_administrators_tokens_cas_links_and_bans(old: Site) -
 def test_a_withdrawn_token_is_revoked_even_if_its_recipient_was_added_again(old: Site) -> None:
     old.change("add", "user", "ann", links="share", protocols="all")
     session, eve, joe = old.login(), "eve@example.org", "joe@example.org"
-    link = old.ok(c.ShareLinkSend(session, "share", (), "own", old.now_ms + HOUR_MS,
-                                  recipients=tuple(c.Addressee(one, one, b"") for one in (eve, joe))))["id"]
+    link = old.ok(
+        c.ShareLinkSend(
+            session,
+            "share",
+            (),
+            "own",
+            old.now_ms + HOUR_MS,
+            recipients=tuple(c.Addressee(one, one, b"") for one in (eve, joe)),
+        )
+    )["id"]
     new = old.copied(":memory:")
     new.ok(c.ShareLinkMail(session, link, (c.Addressee(eve, "second", b""),), replaces=eve))
     new.ok(c.ShareLinkMail(session, link, (c.Addressee(joe, "third", b""),), is_resend=True))

@@ -64,8 +64,14 @@ class Target:
             draft = SnapshotDraft(repository)
             draft.add_contents(b"".join(chunks))
             draft.add_state(state, block_ids(state))
-            info = replace(info_at(START_MS + len(self.ids) * HOUR_MS), cluster_id=cluster_id, index=self.world.index,
-                           level=1, audit_records=audit.count, audit_head=audit.head)
+            info = replace(
+                info_at(START_MS + len(self.ids) * HOUR_MS),
+                cluster_id=cluster_id,
+                index=self.world.index,
+                level=1,
+                audit_records=audit.count,
+                audit_head=audit.head,
+            )
             self.ids.append(draft.commit(info, CLUSTER_KEY, ancestors=ancestors, host=OLD_HOST.for_clients).id)
             self.state_packs += self._new_packs()
 
@@ -112,8 +118,11 @@ def test_a_snapshot_that_lacks_a_pack_is_refused_and_a_good_one_is_named(target:
             objects[name] = objects[name][:50]
         else:
             target.storage.before = refuse
-    with pytest.raises(NoSnapshot, match=f"lacks 1 chunk, because {packs[1]} in memory {damage}.*the previous good "
-                                         f"snapshot is {target.ids[0]}.*--incomplete"):
+    with pytest.raises(
+        NoSnapshot,
+        match=f"lacks 1 chunk, because {packs[1]} in memory {damage}.*the previous good "
+        f"snapshot is {target.ids[0]}.*--incomplete",
+    ):
         target.prepare()
     assert not list(target.folder.glob("data*"))
     assert target.prepare(incomplete=True).missing == 1
@@ -159,9 +168,18 @@ def test_the_differences_for_clients_are_named(target: Target) -> None:
     assert len(target.prepare().differences.clients) == 1, "only the CA is new"
     prepared = target.prepare(Settings("new", "10.0.0.9", sftp_port=22, ftp_port=21), snapshot_id=target.ids[0])
     text = "\n".join(prepared.differences.clients)
-    assert [words for words in ("none is at 127.0.0.1", "port 22 instead of 2222", "HTTPS is off, but was on port 443",
-                                "ftp_advertise = 203.0.113.7", "host keys were changed", "proxy.trusted")
-            if words not in text] == []
+    assert [
+        words
+        for words in (
+            "none is at 127.0.0.1",
+            "port 22 instead of 2222",
+            "HTTPS is off, but was on port 443",
+            "ftp_advertise = 203.0.113.7",
+            "host keys were changed",
+            "proxy.trusted",
+        )
+        if words not in text
+    ] == []
 
 
 def test_restoring_a_backup_file_gives_generic_warnings_about_client_access(target: Target) -> None:
@@ -172,17 +190,28 @@ def test_restoring_a_backup_file_gives_generic_warnings_about_client_access(targ
     target.back_up()
     differences = report.of_file(target.folder / "state", Settings("new", "127.0.0.1"), has_new_host_key=True)
     text = "\n".join(differences.remembered(apply=False))
-    assert [words for words in ("HTTPS is off, although 1 user may", "passive ports", "host key is new", "revoked keys")
-            if words not in text] == [] and "FTPS is off" not in text
+    assert [
+        words
+        for words in ("HTTPS is off, although 1 user may", "passive ports", "host key is new", "revoked keys")
+        if words not in text
+    ] == [] and "FTPS is off" not in text
     assert "The invitations of these users no longer work: eve." in text
 
 
-@pytest.mark.parametrize(("output", "is_terminal", "given", "answer", "applied"), [
-    ("table", True, None, "y", True), ("table", True, None, "n", False), ("table", True, False, "", False),
-    ("table", False, None, "", False), ("json", True, None, "", False), ("table", False, True, "", True)])
+@pytest.mark.parametrize(
+    ("output", "is_terminal", "given", "answer", "applied"),
+    [
+        ("table", True, None, "y", True),
+        ("table", True, None, "n", False),
+        ("table", True, False, "", False),
+        ("table", False, None, "", False),
+        ("json", True, None, "", False),
+        ("table", False, True, "", True),
+    ],
+)
 def test_the_restore_prompts_for_revocations_only_on_a_terminal(
-        monkeypatch: pytest.MonkeyPatch, output: str, is_terminal: bool, given: bool | None, answer: str,
-        applied: bool) -> None:
+    monkeypatch: pytest.MonkeyPatch, output: str, is_terminal: bool, given: bool | None, answer: str, applied: bool
+) -> None:
     revocation = report.Revocation("user", "ann", "disabled", "disable the user", (c.NoOp(),))
     prepared = Prepared(None, 0, None, None, 0, report.Differences(revocations=[revocation]))
 

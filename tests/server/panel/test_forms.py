@@ -48,11 +48,17 @@ class Panel(Cluster):
 
     def __init__(self, folder: Path, **options: Any) -> None:
         super().__init__(folder, **options)
-        keys = [HostKey(NEXT_KEY, "next", 0, 86_400_000), HostKey(HOST_KEY, "current", 0),
-                HostKey(key_line(3), "previous", 0)]
-        areas = [names.Names(self.state, self), Onboarding(self.state, self, self._is_served),
-                 SheetApi(self.machine, self, lambda: keys),
-                 Uploads(self.state, self)]
+        keys = [
+            HostKey(NEXT_KEY, "next", 0, 86_400_000),
+            HostKey(HOST_KEY, "current", 0),
+            HostKey(key_line(3), "previous", 0),
+        ]
+        areas = [
+            names.Names(self.state, self),
+            Onboarding(self.state, self, self._is_served),
+            SheetApi(self.machine, self, lambda: keys),
+            Uploads(self.state, self),
+        ]
         self.panel = Client([one for area in areas for one in area.operations()], self._authenticate)
         self.panel.token = "any"
         self.ok(c.AdminTokenAdd("boss", "manager", "1" * 64))
@@ -67,8 +73,10 @@ class Panel(Cluster):
         """Returns the error of a request that must change nothing."""
         before = self.machine.catalog.names("user"), self.machine.catalog.names("folder")
         answer = await self.panel.ask("POST", path, body)
-        assert answer.status >= 400 and before == (self.machine.catalog.names("user"),
-                                                   self.machine.catalog.names("folder"))
+        assert answer.status >= 400 and before == (
+            self.machine.catalog.names("user"),
+            self.machine.catalog.names("folder"),
+        )
         return answer.json["error"]
 
 
@@ -83,15 +91,19 @@ async def test_every_field_of_a_resource_is_in_its_form_or_is_edited_elsewhere()
     shown = {kind: {field["name"] for field in fields} for kind, fields in definitions()["fields"].items()}
     missing = {kind: model.fields().keys() - shown[kind] for kind, model in RESOURCES.items()}
     assert {kind: fields for kind, fields in missing.items() if fields} == {
-        "user": {"enabled", "grants", "directory", "password_hash"}, "group": {"grants"}}
+        "user": {"enabled", "grants", "directory", "password_hash"},
+        "group": {"grants"},
+    }
 
 
 async def test_a_new_field_gets_a_control_without_any_annotation() -> None:
-    model = create_model("Newer", __base__=User, daily_bytes=(Size, Field(0, description="a daily limit")),
-                         is_gold=(Flag, False))
+    model = create_model(
+        "Newer", __base__=User, daily_bytes=(Size, Field(0, description="a daily limit")), is_gold=(Flag, False)
+    )
     assert form_of(model)[-2:] == [
         {"name": "daily_bytes", "help": "a daily limit", "control": "size", "option": "--daily-bytes {}"},
-        {"name": "is_gold", "control": "flag", "option": "--is-gold", "otherwise": "--no-is-gold"}]
+        {"name": "is_gold", "control": "flag", "option": "--is-gold", "otherwise": "--no-is-gold"},
+    ]
     with pytest.raises(AssertionError, match="annotate extra"):
         form_of(create_model("Nested", __base__=User, extra=(Annotated[dict, Field()], {})))
 
@@ -106,11 +118,17 @@ async def test_a_picker_gets_a_few_names_and_a_manager_only_its_own(world: Panel
     assert await world.panel.get("/panel/names", of="users") == {"names": ["a-acme", "acme"], "more": True}
     world.caller = MANAGER
     assert {kind: found for kind in names.KINDS if (found := await world.found(kind))} == {
-        "users": ["acme"], "groups": ["mine"]}
+        "users": ["acme"],
+        "groups": ["mine"],
+    }
 
 
-PARTNER = {"name": "new", "password": "sesame", "folders": {"orders": {"quota_bytes": 5}}, "user": {
-    "keys": [key_line(5)], "groups": ["mine"], "grants": [{"folder": "orders", "rights": "drop-box"}]}}
+PARTNER = {
+    "name": "new",
+    "password": "sesame",
+    "folders": {"orders": {"quota_bytes": 5}},
+    "user": {"keys": [key_line(5)], "groups": ["mine"], "grants": [{"folder": "orders", "rights": "drop-box"}]},
+}
 
 
 async def test_onboarding_is_one_log_entry_and_its_checks_change_nothing(world: Panel) -> None:
@@ -124,14 +142,17 @@ async def test_onboarding_is_one_log_entry_and_its_checks_change_nothing(world: 
     assert (await world.do("GET", "/folders/orders"))["grants"][0]["name"] == "new"
 
 
-@pytest.mark.parametrize(("change", "says"), [
-    ({"name": "acme"}, "the user acme already exists"),
-    ({"folders": {"orders": {}, "inbox": {}}}, "the folder inbox already exists"),
-    ({"user": {"groups": ["absent"]}}, "absent"),
-    ({"user": {"grants": [{"folder": "absent", "rights": "all"}]}}, "absent"),
-    ({"user": {"keys": ["-----BEGIN OPENSSH PRIVATE KEY-----"]}}, "this is a private key"),
-    ({"user": {"directory": "corp"}}, "only these fields"),
-])
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        ({"name": "acme"}, "the user acme already exists"),
+        ({"folders": {"orders": {}, "inbox": {}}}, "the folder inbox already exists"),
+        ({"user": {"groups": ["absent"]}}, "absent"),
+        ({"user": {"grants": [{"folder": "absent", "rights": "all"}]}}, "absent"),
+        ({"user": {"keys": ["-----BEGIN OPENSSH PRIVATE KEY-----"]}}, "this is a private key"),
+        ({"user": {"directory": "corp"}}, "only these fields"),
+    ],
+)
 @pytest.mark.slow
 async def test_a_refused_onboarding_creates_nothing(world: Panel, change: dict[str, Any], says: str) -> None:
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change)
@@ -164,14 +185,17 @@ async def test_a_program_needs_an_exemption_from_the_clusters_second_factor(worl
 
 async def test_a_program_that_could_not_log_in_is_refused_and_a_missing_protocol_is_reported(world: Panel) -> None:
     await world.apply_file("groups: {web: {protocols: https}, staff: {totp_required: true}}")
-    for fields, says in (({"groups": ["web"], "keys": [key_line(5)]}, "https: it needs a password"),
-                         ({"groups": ["web"], "protocols": "sftp"}, "sftp: the group web allows only https"),
-                         ({"groups": ["staff"]}, "the group staff requires a second factor"),
-                         ({"protocols": "ftps"}, "ftps: no member has the setting ftp_port")):
+    for fields, says in (
+        ({"groups": ["web"], "keys": [key_line(5)]}, "https: it needs a password"),
+        ({"groups": ["web"], "protocols": "sftp"}, "sftp: the group web allows only https"),
+        ({"groups": ["staff"]}, "the group staff requires a second factor"),
+        ({"protocols": "ftps"}, "ftps: no member has the setting ftp_port"),
+    ):
         assert says in await world.unchanged_by("/panel/onboard", {"name": "new", "user": fields})
     checked = await world.panel.do("POST", "/panel/onboard", {"name": "new", "password": "sesame", "check": "all"})
     assert checked["protocols"] == ["sftp"] and checked["warnings"] == [
-        "this user cannot use the web client or HTTPS, because the option login.protocols allows only sftp"]
+        "this user cannot use the web client or HTTPS, because the option login.protocols allows only sftp"
+    ]
 
 
 async def test_a_new_user_with_an_address_but_without_https_causes_a_warning(world: Panel) -> None:
@@ -183,8 +207,10 @@ async def test_a_new_user_with_an_address_but_without_https_causes_a_warning(wor
 async def test_sharing_an_address_causes_a_warning_because_it_stops_a_sign_in(world: Panel) -> None:
     for name, email in (("a", "a@example.org"), ("b@example.org", "b@example.org"), ("c", "")):
         assert "warnings" not in await world.do("POST", "/users", name=name, email=email, protocols="all")
-    for answer in (await world.do("POST", "/users", name="d", email="A@example.org", protocols="all"),
-                   await world.do("PATCH", "/users/c", email="b@example.org")):
+    for answer in (
+        await world.do("POST", "/users", name="d", email="A@example.org", protocols="all"),
+        await world.do("PATCH", "/users/c", email="b@example.org"),
+    ):
         assert "must sign in with their user names" in answer["warnings"][0]
 
 
@@ -193,7 +219,8 @@ async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:
     assert "needs the role operator" in await world.unchanged_by("/panel/onboard", PARTNER)
     for check in ({}, {"check": "all"}):
         assert "choose from mine" in await world.unchanged_by(
-            "/panel/onboard", {"name": "new", "user": {"groups": ["other"]}} | check)
+            "/panel/onboard", {"name": "new", "user": {"groups": ["other"]}} | check
+        )
     await world.panel.do("POST", "/panel/onboard", {"name": "new", "user": {"grants": []}, "check": "all"})
     assert (await world.panel.do("POST", "/panel/onboard", {"name": "new"}))["groups"] == ["mine"]
     assert (await world.panel.get(f"{V1}/users/new/sheet"))["user"] == "new"
@@ -202,14 +229,29 @@ async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:
 
 async def test_a_sheet_has_the_partners_view_and_nothing_internal(world: Panel) -> None:
     name = "o'neil & co"
-    await world.panel.do("POST", "/panel/onboard", {"name": name, "password": "sesame", "user": {
-        "groups": ["mine"], "max_upload_bytes": "2MiB", "names": "!tmp*", "note": "pays late",
-        "grants": [{"folder": "inbox", "at": "/in", "rights": "drop-box"}]}})
+    await world.panel.do(
+        "POST",
+        "/panel/onboard",
+        {
+            "name": name,
+            "password": "sesame",
+            "user": {
+                "groups": ["mine"],
+                "max_upload_bytes": "2MiB",
+                "names": "!tmp*",
+                "note": "pays late",
+                "grants": [{"folder": "inbox", "at": "/in", "rights": "drop-box"}],
+            },
+        },
+    )
     sheet = await world.panel.get(f"{V1}/users/{name}/sheet")
     assert [(one["path"], len(one["rights"])) for one in sheet["folders"]] == [("/", 8), ("/in", 2), ("/prices", 2)]
     assert [tuple(one.values()) for one in sheet["limits"]] == [
-        ("Maximum upload size", "1.0 MiB"), ("Allowed file names", "!tmp* (! excludes)"),
-        ("Allowed file names", "*.csv"), ("Quota of /in", "1.0 GiB")]
+        ("Maximum upload size", "1.0 MiB"),
+        ("Allowed file names", "!tmp* (! excludes)"),
+        ("Allowed file names", "*.csv"),
+        ("Quota of /in", "1.0 GiB"),
+    ]
     assert [line.split(" ", 1)[1] for line in sheet["known_hosts"]] == [HOST_KEY, NEXT_KEY]
     assert shlex.split(sheet["command"])[-3:] == ["-P", "2222", f"{name}@127.0.0.1"]
     assert not [word for word in ("sesame", "pays late", "mine", "internal", "inbox") if word in json.dumps(sheet)]
@@ -224,7 +266,10 @@ async def test_the_sheet_address_comes_from_the_request_then_the_option_then_the
     await world.do("PUT", "/config/sftp.public_address", value="Files.Example.com")
     assert await hosts() == ("option", "files.example.com", "22 acme@files.example.com")
     assert await hosts(address="sftp://[2001:db8::1]:2022/") == (
-        "given", "[2001:db8::1]:2022", "2022 'acme@[2001:db8::1]'")
+        "given",
+        "[2001:db8::1]:2022",
+        "2022 'acme@[2001:db8::1]'",
+    )
     assert "HOST:PORT" in (await world.panel.refused("GET", f"{V1}/users/acme/sheet?address=a;b"))[1]
 
 
@@ -292,9 +337,12 @@ async def test_a_dump_is_imported_and_invalid_files_are_refused_with_their_reaso
     assert (await world.panel.do("POST", "/panel/import", upload(content)))["added"] == ["moved"]
     mistakes = await world.unchanged_by("/panel/import", upload(b"user,quota\na,lots\nb,1GB\nc,few\n"))
     assert [line.split(",")[1] for line in mistakes.splitlines()] == [" line 2", " line 4"]
-    for body, says in ((upload(b"ann:x:1000:1000::/home/ann:/bin/sh\n"), "raftmft user import"),
-                       (upload(b"PK\x03\x04"), "save it as CSV"), (upload(b"user\na", encoding="punycode"), "encoding"),
-                       ({"file": {"name": "x", "data": "?"}}, "base64")):
+    for body, says in (
+        (upload(b"ann:x:1000:1000::/home/ann:/bin/sh\n"), "raftmft user import"),
+        (upload(b"PK\x03\x04"), "save it as CSV"),
+        (upload(b"user\na", encoding="punycode"), "encoding"),
+        ({"file": {"name": "x", "data": "?"}}, "base64"),
+    ):
         assert says in await world.unchanged_by("/panel/import", body)
 
 
@@ -309,6 +357,10 @@ async def test_the_export_is_read_back_and_references_stay_unresolved(world: Pan
     done = await apply(f"users:\n  a: {{totp: {{file: {world.files}/seed}}}}\n  b: {{totp: {{env: SEED}}}}")
     assert ["is missing" in line for line in done["warnings"]] == [True, True]
     bomb = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [{f'*a{n - 1}, ' * 9}]\n" for n in range(1, 12))
-    for text, says in ((bomb, "aliases"), ("- " * 9999, "nested"), ("users:\n\tx", "line 2"),
-                       ("a: !!python/name:os.getcwd ''", "constructor")):
+    for text, says in (
+        (bomb, "aliases"),
+        ("- " * 9999, "nested"),
+        ("users:\n\tx", "line 2"),
+        ("a: !!python/name:os.getcwd ''", "constructor"),
+    ):
         assert says in await world.unchanged_by("/panel/document", {"text": text})

@@ -24,18 +24,39 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.soaks.deploy", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help="a platform or a scenario; the default is all")
     parser.add_argument("--list", action="store_true", help="list the scenarios")
-    parser.add_argument("--cache", type=absolute, default=Path(tempfile.gettempdir(), "raftmft-deploy"),
-                        metavar="DIRECTORY", help="for tools, Debian roots and logs of failures (default: %(default)s)")
-    parser.add_argument("--dist", type=absolute, action="append", default=[], metavar="DIRECTORY",
-                        help="use this output of ./scripts/package; repeat the option for revision 2")
-    parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), metavar="N",
-                        help="run at most N platforms or deployments at once (default: one for each core)")
+    parser.add_argument(
+        "--cache",
+        type=absolute,
+        default=Path(tempfile.gettempdir(), "raftmft-deploy"),
+        metavar="DIRECTORY",
+        help="for tools, Debian roots and logs of failures (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--dist",
+        type=absolute,
+        action="append",
+        default=[],
+        metavar="DIRECTORY",
+        help="use this output of ./scripts/package; repeat the option for revision 2",
+    )
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        default=len(os.sched_getaffinity(0)),
+        metavar="N",
+        help="run at most N platforms or deployments at once (default: one for each core)",
+    )
     parser.add_argument("--prepare", action="store_true", help="only fill the cache")
     parser.add_argument("--shell", action="store_true", help="open a shell in a lab with Podman and Kubernetes")
     parser.add_argument("--in-lab", action="store_true", help="run in the lab that this shell is in")
     parser.add_argument("--image", help="with --in-lab: use this image of Podman instead of the Containerfile")
-    parser.add_argument("--publish-at", type=ipaddress.IPv4Address, default="127.0.0.1", metavar="ADDRESS",
-                        help="with --in-lab: a loopback address for Compose's ports, if another run uses 127.0.0.1")
+    parser.add_argument(
+        "--publish-at",
+        type=ipaddress.IPv4Address,
+        default="127.0.0.1",
+        metavar="ADDRESS",
+        help="with --in-lab: a loopback address for Compose's ports, if another run uses 127.0.0.1",
+    )
     options = parser.parse_args()
     if options.image and not (options.in_lab or options.prepare):
         parser.error("a new lab has no images; use --image with --in-lab")
@@ -66,9 +87,21 @@ def outside(work: Work, scenarios: list[Scenario], options: argparse.Namespace) 
     if options.prepare:
         return 0
     dists = [f"--dist={work.dist(revision)}" for revision in range(1, max(work.dists, default=0) + 1)]
-    return lab.run_inside(work, [sys.executable, "-m", __package__, "--in-lab", f"--cache={work.cache}", *dists,
-                                 f"--jobs={options.jobs}", *(["--shell"] if options.shell else options.names)],
-                          programs, is_interactive=options.shell)
+    return lab.run_inside(
+        work,
+        [
+            sys.executable,
+            "-m",
+            __package__,
+            "--in-lab",
+            f"--cache={work.cache}",
+            *dists,
+            f"--jobs={options.jobs}",
+            *(["--shell"] if options.shell else options.names),
+        ],
+        programs,
+        is_interactive=options.shell,
+    )
 
 
 def inside(work: Work, scenarios: list[Scenario], options: argparse.Namespace) -> int:
@@ -77,8 +110,11 @@ def inside(work: Work, scenarios: list[Scenario], options: argparse.Namespace) -
         return runner.run(work, scenarios, options.jobs)
     podman.start(work)
     control_plane.start()
-    print(f"To run scenarios here: {sys.executable} -m {__package__} --in-lab --cache={work.cache} "
-          f"--dist={work.dist()} NAME...", flush=True)
+    print(
+        f"To run scenarios here: {sys.executable} -m {__package__} --in-lab --cache={work.cache} "
+        f"--dist={work.dist()} NAME...",
+        flush=True,
+    )
     os.execvp("bash", ["bash", "--norc"])
 
 
@@ -97,8 +133,14 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="run-", dir=lab.directory() if options.in_lab else options.cache) as folder:
-        work = Work(options.cache, Path(folder), options.in_lab, dict(enumerate(options.dist, 1)), options.image,
-                    str(options.publish_at))
+        work = Work(
+            options.cache,
+            Path(folder),
+            options.in_lab,
+            dict(enumerate(options.dist, 1)),
+            options.image,
+            str(options.publish_at),
+        )
         return (inside if options.in_lab else outside)(work, scenarios, options)
 
 

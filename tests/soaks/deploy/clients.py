@@ -52,11 +52,30 @@ class Clients:
     def sftp_command(self, address: Address | None = None) -> list[str]:
         """Returns an sftp command that reads its batch from standard input, and accepts only the pinned host keys."""
         host, port = address or random.choice(self._addresses())
-        options = {"StrictHostKeyChecking": "yes", "HostKeyAlias": HOST_ALIAS, "UpdateHostKeys": "no",
-                   "UserKnownHostsFile": self.folder / "known_hosts", "IdentitiesOnly": "yes", "ConnectTimeout": 20,
-                   "ServerAliveInterval": 10, "KexAlgorithms": "curve25519-sha256"}
-        return [*self._prefix, "sftp", "-b", "-", "-F", "/dev/null", "-i", str(self.folder / "key"), "-P", str(port),
-                *(f"-o{name}={value}" for name, value in options.items()), f"{USER}@{host}"]
+        options = {
+            "StrictHostKeyChecking": "yes",
+            "HostKeyAlias": HOST_ALIAS,
+            "UpdateHostKeys": "no",
+            "UserKnownHostsFile": self.folder / "known_hosts",
+            "IdentitiesOnly": "yes",
+            "ConnectTimeout": 20,
+            "ServerAliveInterval": 10,
+            "KexAlgorithms": "curve25519-sha256",
+        }
+        return [
+            *self._prefix,
+            "sftp",
+            "-b",
+            "-",
+            "-F",
+            "/dev/null",
+            "-i",
+            str(self.folder / "key"),
+            "-P",
+            str(port),
+            *(f"-o{name}={value}" for name, value in options.items()),
+            f"{USER}@{host}",
+        ]
 
     def start(self) -> None:
         if not self._threads:
@@ -101,13 +120,19 @@ class Clients:
         expected = dict(self.acknowledged)
         assert expected, "no upload was acknowledged"
         with tempfile.TemporaryDirectory(dir=self.folder) as copies:
-            done = call(*self.sftp_command(), input="".join(f"-get {name} {copies}/\n" for name in expected),
-                        timeout_s=600)
+            done = call(
+                *self.sftp_command(), input="".join(f"-get {name} {copies}/\n" for name in expected), timeout_s=600
+            )
             found = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in Path(copies).iterdir()}
-        wrong = [f"{name} ({'differs' if name in found else 'missing'})" for name, digest in expected.items()
-                 if found.get(name) != digest]
-        assert not wrong, (f"{len(wrong)} of {len(expected)} acknowledged files are wrong: {', '.join(wrong[:10])}\n"
-                           f"{done.stderr[-2000:]}")
+        wrong = [
+            f"{name} ({'differs' if name in found else 'missing'})"
+            for name, digest in expected.items()
+            if found.get(name) != digest
+        ]
+        assert not wrong, (
+            f"{len(wrong)} of {len(expected)} acknowledged files are wrong: {', '.join(wrong[:10])}\n"
+            f"{done.stderr[-2000:]}"
+        )
         return len(expected)
 
     def _upload_until_stopped(self) -> None:
@@ -132,8 +157,12 @@ class Clients:
             for address in addresses:
                 *command, target = self.sftp_command(address)
                 # sftp echoes each command of a batch, and reaches the second only if the first has succeeded.
-                done = call(*command, *(() if is_large else ("-l", SMALL_RATE_KBIT)), target,
-                            input=f"put {source.name} {name}\nlpwd\n")
+                done = call(
+                    *command,
+                    *(() if is_large else ("-l", SMALL_RATE_KBIT)),
+                    target,
+                    input=f"put {source.name} {name}\nlpwd\n",
+                )
                 if "sftp> lpwd" in done.stdout:
                     self.acknowledged[name] = hashlib.sha256(content).hexdigest()
                     return

@@ -25,8 +25,15 @@ class Compose(Deployment):
         return self.work.address
 
     def compose(self, *words: Word, input: str | bytes | None = None, check: bool = True) -> str:
-        return run("docker", "compose", *words, input=input, check=check, env=self.environment,
-                   cwd=self.folder / "deploy/container")
+        return run(
+            "docker",
+            "compose",
+            *words,
+            input=input,
+            check=check,
+            env=self.environment,
+            cwd=self.folder / "deploy/container",
+        )
 
     def container(self, member: int) -> str:
         return f"{self.project}-files-{member}-1"
@@ -62,8 +69,10 @@ class Compose(Deployment):
         return done.stdout + done.stderr
 
     def diagnosis(self) -> dict[str, str]:
-        return {"containers": self.compose("ps", "--all", check=False),
-                **{f"files-{member}": self.logs(member) for member in range(MEMBERS)}}
+        return {
+            "containers": self.compose("ps", "--all", check=False),
+            **{f"files-{member}": self.logs(member) for member in range(MEMBERS)},
+        }
 
     def _environment(self) -> dict[str, str]:
         return {"COMPOSE_PROJECT_NAME": self.project}

@@ -36,8 +36,10 @@ def start() -> None:
         _create_credentials(folder)
         _start_programs(folder)
         _create_volumes(folder)
-        until("the machine to be ready", lambda: succeeds("kubectl", "wait", "--for=condition=Ready",
-                                                          f"node/{lab.HOSTNAME}"))
+        until(
+            "the machine to be ready",
+            lambda: succeeds("kubectl", "wait", "--for=condition=Ready", f"node/{lab.HOSTNAME}"),
+        )
         (lab.CGROUPS / "cpu/kubepods/cpu.shares").write_text(str(2 * lab.CPU_SHARES))  # for two deployments
 
 
@@ -46,23 +48,61 @@ def _create_network(folder: Path) -> None:
     run("ip", "link", "add", "cni0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
     run("ip", "address", "add", f"{ADDRESS}/24", "dev", "cni0")
     run("ip", "route", "add", SERVICE_NETWORK, "dev", "cni0")
-    (folder / "cni/10-lab.conflist").write_text(json.dumps({"cniVersion": "0.4.0", "name": "lab", "plugins": [{
-        "type": "bridge", "bridge": "cni0", "isGateway": True, "hairpinMode": True,
-        "ipam": {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": SERVICE_NETWORK}]}}]}))
+    (folder / "cni/10-lab.conflist").write_text(
+        json.dumps(
+            {
+                "cniVersion": "0.4.0",
+                "name": "lab",
+                "plugins": [
+                    {
+                        "type": "bridge",
+                        "bridge": "cni0",
+                        "isGateway": True,
+                        "hairpinMode": True,
+                        "ipam": {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": SERVICE_NETWORK}]},
+                    }
+                ],
+            }
+        )
+    )
 
 
 def _create_credentials(folder: Path) -> None:
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "crt", "-subj", "/CN=lab",
-        "-addext", f"subjectAltName=IP:{ADDRESS},IP:{API_SERVICE_ADDRESS}", cwd=folder)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-keyout",
+        "key",
+        "-out",
+        "crt",
+        "-subj",
+        "/CN=lab",
+        "-addext",
+        f"subjectAltName=IP:{ADDRESS},IP:{API_SERVICE_ADDRESS}",
+        cwd=folder,
+    )
     token = secrets.token_hex(16)
     (folder / "tokens").write_text(f"{token},admin,admin,system:masters\n")
     configuration = Path(os.environ["KUBECONFIG"])
     configuration.touch(0o600)
-    configuration.write_text(json.dumps({
-        "apiVersion": "v1", "kind": "Config", "current-context": "lab",
-        "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "admin"}}],
-        "clusters": [{"name": "lab", "cluster": {"server": API_URL, "certificate-authority": str(folder / "crt")}}],
-        "users": [{"name": "admin", "user": {"token": token}}]}))
+    configuration.write_text(
+        json.dumps(
+            {
+                "apiVersion": "v1",
+                "kind": "Config",
+                "current-context": "lab",
+                "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "admin"}}],
+                "clusters": [
+                    {"name": "lab", "cluster": {"server": API_URL, "certificate-authority": str(folder / "crt")}}
+                ],
+                "users": [{"name": "admin", "user": {"token": token}}],
+            }
+        )
+    )
 
 
 def _start_programs(folder: Path) -> None:
@@ -78,28 +118,57 @@ restrict_oom_score_adj = true
 disable_apparmor = true
 cni = {{bin_dir = "/usr/lib/cni", conf_dir = "{folder}/cni"}}
 """)
-    (folder / "kubelet.json").write_text(json.dumps({
-        "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-        "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
-        "authorization": {"mode": "AlwaysAllow"}, "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local",
-        "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock", "volumePluginDir": f"{folder}/plugins",
-        "protectKernelDefaults": True, "failCgroupV1": False, "oomScoreAdj": 0,
-        "maxOpenFiles": resource.getrlimit(resource.RLIMIT_NOFILE)[1],
-        "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "10Mi"}}))
+    (folder / "kubelet.json").write_text(
+        json.dumps(
+            {
+                "apiVersion": "kubelet.config.k8s.io/v1beta1",
+                "kind": "KubeletConfiguration",
+                "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+                "authorization": {"mode": "AlwaysAllow"},
+                "clusterDNS": [ADDRESS],
+                "clusterDomain": "cluster.local",
+                "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+                "volumePluginDir": f"{folder}/plugins",
+                "protectKernelDefaults": True,
+                "failCgroupV1": False,
+                "oomScoreAdj": 0,
+                "maxOpenFiles": resource.getrlimit(resource.RLIMIT_NOFILE)[1],
+                "imageGCHighThresholdPercent": 100,
+                "evictionHard": {"memory.available": "10Mi"},
+            }
+        )
+    )
     daemon("etcd", "--data-dir", "/run/etcd")
     daemon("containerd", "--config", "containerd.toml")
-    daemon("kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--advertise-address={ADDRESS}",
-           f"--bind-address={ADDRESS}", "--tls-cert-file=crt", "--tls-private-key-file=key", "--token-auth-file=tokens",
-           "--authorization-mode=RBAC", f"--service-cluster-ip-range={SERVICE_NETWORK}",
-           "--service-account-key-file=key", "--service-account-signing-key-file=key",
-           f"--service-account-issuer={API_URL}", "--kubelet-preferred-address-types=InternalIP")
+    daemon(
+        "kube-apiserver",
+        "--etcd-servers=http://127.0.0.1:2379",
+        f"--advertise-address={ADDRESS}",
+        f"--bind-address={ADDRESS}",
+        "--tls-cert-file=crt",
+        "--tls-private-key-file=key",
+        "--token-auth-file=tokens",
+        "--authorization-mode=RBAC",
+        f"--service-cluster-ip-range={SERVICE_NETWORK}",
+        "--service-account-key-file=key",
+        "--service-account-signing-key-file=key",
+        f"--service-account-issuer={API_URL}",
+        "--kubelet-preferred-address-types=InternalIP",
+    )
     run("podman", "import", "--change", 'ENTRYPOINT ["/catatonit", "-P"]', _pause_archive(folder), PAUSE_IMAGE)
     until("containerd", lambda: succeeds("ctr", "version"))
     run("docker", "push", PAUSE_IMAGE)
     until("the API server", lambda: succeeds("kubectl", "get", "--raw", "/readyz"), 300)
     access = f"--kubeconfig={os.environ['KUBECONFIG']}"
-    daemon("kube-controller-manager", access, "--leader-elect=false", "--secure-port=0", "--root-ca-file=crt",
-           "--service-account-private-key-file=key", f"--flex-volume-plugin-dir={folder}/plugins")
+    daemon(
+        "kube-controller-manager",
+        access,
+        "--leader-elect=false",
+        "--secure-port=0",
+        "--root-ca-file=crt",
+        "--service-account-private-key-file=key",
+        f"--flex-volume-plugin-dir={folder}/plugins",
+    )
     daemon("kube-scheduler", access, "--leader-elect=false", "--secure-port=0")
     daemon("kubelet", access, "--config=kubelet.json", f"--node-ip={ADDRESS}")
     daemon("kube-proxy", access, "--conntrack-max-per-core=0", "--oom-score-adj=0")
@@ -112,14 +181,36 @@ def _pause_archive(folder: Path) -> Path:
 
 
 def _create_volumes(folder: Path) -> None:
-    items: list[dict[str, Any]] = [{
-        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
-        "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}]
+    items: list[dict[str, Any]] = [
+        {
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "StorageClass",
+            "provisioner": "kubernetes.io/no-provisioner",
+            "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        }
+    ]
     anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
     for number in range(VOLUMES):
         (path := folder / f"volumes/v{number}").mkdir(parents=True)
-        items.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": path.name}, "spec": {
-            "capacity": {"storage": "100Gi"}, "storageClassName": "local", "accessModes": ["ReadWriteOnce"],
-            "local": {"path": str(path)}, "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}}}})
-    run("kubectl", "create", "--validate=false", "-f", "-",
-        input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+        items.append(
+            {
+                "apiVersion": "v1",
+                "kind": "PersistentVolume",
+                "metadata": {"name": path.name},
+                "spec": {
+                    "capacity": {"storage": "100Gi"},
+                    "storageClassName": "local",
+                    "accessModes": ["ReadWriteOnce"],
+                    "local": {"path": str(path)},
+                    "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
+                },
+            }
+        )
+    run(
+        "kubectl",
+        "create",
+        "--validate=false",
+        "-f",
+        "-",
+        input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}),
+    )

@@ -40,8 +40,9 @@ class Deployment(ABC):
         self.replaced: dict[str, str] = {}
         self.absent: dict[str, str] = {}
         self.environment = self._environment()
-        self.terminal = Terminal(self.folder, self.environment, absent=self.absent, replaced=self.replaced,
-                                 timeout_s=BLOCK_LIMIT_S)
+        self.terminal = Terminal(
+            self.folder, self.environment, absent=self.absent, replaced=self.replaced, timeout_s=BLOCK_LIMIT_S
+        )
         self.clients = Clients(work.scratch("clients"), self.addresses)
         self.revision = 1
 

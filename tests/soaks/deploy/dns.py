@@ -30,8 +30,11 @@ def records(services: list[Any], slices: list[Any]) -> Iterator[str]:
         for one in slices:
             owner = one["metadata"].get("labels", {}).get("kubernetes.io/service-name")
             if (one["metadata"]["namespace"], owner) == (namespace, name):
-                yield from (f"{pod['addresses'][0]} {pod.get('hostname', 'pod')}.{domain} {domain}\n"
-                            for pod in one["endpoints"] or () if pod["conditions"].get("ready"))
+                yield from (
+                    f"{pod['addresses'][0]} {pod.get('hostname', 'pod')}.{domain} {domain}\n"
+                    for pod in one["endpoints"] or ()
+                    if pod["conditions"].get("ready")
+                )
 
 
 def serve(folder: Path) -> None:
@@ -44,9 +47,19 @@ def serve(folder: Path) -> None:
             return list(json.load(response)["items"])
 
     HOSTS.write_text("")
-    dnsmasq = subprocess.Popen(["dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
-                                "--local=/#/", "--bind-interfaces", f"--listen-address={ADDRESS}",
-                                f"--addn-hosts={HOSTS}"])
+    dnsmasq = subprocess.Popen(
+        [
+            "dnsmasq",
+            "--keep-in-foreground",
+            "--conf-file=/dev/null",
+            "--no-resolv",
+            "--no-hosts",
+            "--local=/#/",
+            "--bind-interfaces",
+            f"--listen-address={ADDRESS}",
+            f"--addn-hosts={HOSTS}",
+        ]
+    )
     while dnsmasq.poll() is None:
         time.sleep(POLL_S)
         try:

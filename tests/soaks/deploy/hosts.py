@@ -54,16 +54,31 @@ class Host:
         """Starts the host, and returns when its systemd accepts commands."""
         self._cgroup.mkdir()
         command = [
-            "systemd-nspawn", "--quiet", "--boot", f"--directory={self.root}", f"--machine={self._namespace}",
-            f"--hostname={self.name}", f"--network-namespace-path=/run/netns/{self._namespace}", "--register=no",
-            "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--console=pipe", "--tmpfs=/tmp:noexec,mode=1777",
-            f"--rlimit=NOFILE={resource.getrlimit(resource.RLIMIT_NOFILE)[1]}", *self._options,
-            "SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1"]  # the lab has cgroup v1, which systemd 256 and later refuse
+            "systemd-nspawn",
+            "--quiet",
+            "--boot",
+            f"--directory={self.root}",
+            f"--machine={self._namespace}",
+            f"--hostname={self.name}",
+            f"--network-namespace-path=/run/netns/{self._namespace}",
+            "--register=no",
+            "--keep-unit",
+            "--resolv-conf=off",
+            "--link-journal=no",
+            "--console=pipe",
+            "--tmpfs=/tmp:noexec,mode=1777",
+            f"--rlimit=NOFILE={resource.getrlimit(resource.RLIMIT_NOFILE)[1]}",
+            *self._options,
+            "SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1",
+        ]  # the lab has cgroup v1, which systemd 256 and later refuse
         with open(self.root.with_suffix(".console"), "ab") as console:
             self._container = subprocess.Popen(
                 ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', self._cgroup, *command],
-                env={**os.environ, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "0"}, stdin=subprocess.DEVNULL, stdout=console,
-                stderr=console)
+                env={**os.environ, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "0"},
+                stdin=subprocess.DEVNULL,
+                stdout=console,
+                stderr=console,
+            )
         self._init = wait_for(f"the first process of {self.name}", self._find_init)
         wait_for(f"the boot of {self.name}", lambda: self.succeeds("systemctl is-active basic.target dbus"), 180)
 
@@ -81,9 +96,28 @@ class Host:
     def attempt(self, script: str, timeout_s: float = 300) -> subprocess.CompletedProcess[str]:
         """Runs a script as root, up to its first failing command."""
         return subprocess.run(
-            ["nsenter", "--all", f"--target={self._init}", "env", "-i", "-C", "/root", f"PATH={PATH}", "HOME=/root",
-             "LANG=C.UTF-8", "bash", "-euo", "pipefail", "-c", f"{self.profile}\n{script}"],
-            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s)
+            [
+                "nsenter",
+                "--all",
+                f"--target={self._init}",
+                "env",
+                "-i",
+                "-C",
+                "/root",
+                f"PATH={PATH}",
+                "HOME=/root",
+                "LANG=C.UTF-8",
+                "bash",
+                "-euo",
+                "pipefail",
+                "-c",
+                f"{self.profile}\n{script}",
+            ],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=timeout_s,
+        )
 
     def run(self, script: str, timeout_s: float = 300) -> str:
         """Returns the standard output of a script, which must succeed."""

@@ -74,19 +74,31 @@ class Kubernetes(Deployment):
         self.kubectl("scale", f"statefulset/{RELEASE}", f"--replicas={MEMBERS}")
 
     def logs(self, member: int) -> str:
-        return "".join(self.kubectl("logs", f"{RELEASE}-{member}", "--all-containers", *option, check=False)
-                       for option in (["--previous"], []))
+        return "".join(
+            self.kubectl("logs", f"{RELEASE}-{member}", "--all-containers", *option, check=False)
+            for option in (["--previous"], [])
+        )
 
     def diagnosis(self) -> dict[str, str]:
         pods = self.kubectl("get", "pods", "-o", "jsonpath={.items[*].metadata.name}", check=False).split()
-        return {"objects": self.kubectl("get", "pods,statefulsets,pvc,hpa", check=False),
-                "events": self.kubectl("events", check=False),
-                **{pod: "".join(self.kubectl("logs", pod, "--all-containers", *option, check=False)
-                                for option in (["--previous"], [])) for pod in pods}}
+        return {
+            "objects": self.kubectl("get", "pods,statefulsets,pvc,hpa", check=False),
+            "events": self.kubectl("events", check=False),
+            **{
+                pod: "".join(
+                    self.kubectl("logs", pod, "--all-containers", *option, check=False)
+                    for option in (["--previous"], [])
+                )
+                for pod in pods
+            },
+        }
 
     def _container_status(self, member: int) -> Any:
-        return next(one for one in self.get(f"pod/{RELEASE}-{member}")["status"]["containerStatuses"]
-                    if one["name"] == "raftmft")
+        return next(
+            one
+            for one in self.get(f"pod/{RELEASE}-{member}")["status"]["containerStatuses"]
+            if one["name"] == "raftmft"
+        )
 
     def _environment(self) -> dict[str, str]:
         return {"KUBECONFIG": str(self.folder / "kubeconfig")}
@@ -115,6 +127,10 @@ class Kubernetes(Deployment):
     def _platform_problem(self, members: int) -> str:
         pods = (self.get("pods") or {"items": []})["items"]
         ours = [pod for pod in pods if pod["metadata"]["name"].removeprefix(f"{RELEASE}-").isdigit()]
-        ready = [pod["metadata"]["name"] for pod in ours if "deletionTimestamp" not in pod["metadata"] and any(
-            (one["type"], one["status"]) == ("Ready", "True") for one in pod["status"].get("conditions", ()))]
+        ready = [
+            pod["metadata"]["name"]
+            for pod in ours
+            if "deletionTimestamp" not in pod["metadata"]
+            and any((one["type"], one["status"]) == ("Ready", "True") for one in pod["status"].get("conditions", ()))
+        ]
         return "" if len(ready) == len(ours) == members else f"of {len(ours)} pods, these are ready: {ready}"

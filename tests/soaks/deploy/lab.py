@@ -40,8 +40,10 @@ PRIVATE_FILES = {
 def check_machine(*needed: Path) -> None:
     """Raises Unavailable if this machine cannot run a lab, or if the lab would hide a needed path."""
     if missing := set(CONTROLLERS) - {name for hierarchy in _own_cgroups() for name in hierarchy.split(",")}:
-        raise Unavailable(f"this soak needs cgroup v1, and {min(missing)} is not mounted; "
-                          "boot with systemd.unified_cgroup_hierarchy=0")
+        raise Unavailable(
+            f"this soak needs cgroup v1, and {min(missing)} is not mounted; "
+            "boot with systemd.unified_cgroup_hierarchy=0"
+        )
     for path in (CHECKOUT, Path(sys.executable).resolve(), *needed):
         for hidden in (*EMPTY_DIRECTORIES, *PRIVATE_DIRECTORIES):
             if path.is_relative_to(hidden):
@@ -62,10 +64,16 @@ def run_inside(work: Work, command: Sequence[str], programs: Sequence[Path], *, 
     """
     (work.folder / "home").mkdir()
     environment = {
-        "PATH": ":".join(map(str, (*programs, "/usr/sbin:/usr/bin:/sbin:/bin"))), "LAB": str(work.folder),
-        "HOME": str(work.folder / "home"), "LANG": "C.UTF-8", "TERM": os.environ.get("TERM", "dumb"),
-        "CONTAINERS_CONF": str(work.folder / "containers.conf"), "DOCKER_HOST": "unix:///run/podman.sock",
-        "KUBECONFIG": str(work.folder / "k8s/config"), "AWS_EC2_METADATA_DISABLED": "true"}
+        "PATH": ":".join(map(str, (*programs, "/usr/sbin:/usr/bin:/sbin:/bin"))),
+        "LAB": str(work.folder),
+        "HOME": str(work.folder / "home"),
+        "LANG": "C.UTF-8",
+        "TERM": os.environ.get("TERM", "dumb"),
+        "CONTAINERS_CONF": str(work.folder / "containers.conf"),
+        "DOCKER_HOST": "unix:///run/podman.sock",
+        "KUBECONFIG": str(work.folder / "k8s/config"),
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }
     # Below this process's own cgroups, so that their limits still apply.
     groups = [parent / f"raftmft-{work.folder.name}" for parent in _own_cgroups().values()]
 
@@ -82,10 +90,31 @@ def run_inside(work: Work, command: Sequence[str], programs: Sequence[Path], *, 
                 if (group / name).exists():
                     (group / name).write_text((group.parent / name).read_text())
         with subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount", "--pid", "--ipc", "--uts", "--cgroup",
-                 "--fork", "--kill-child", "--mount-proc", sys.executable, "-m", __name__, *command],
-                cwd=CHECKOUT, env=environment, preexec_fn=join_cgroups, start_new_session=not is_interactive,
-                stdin=None if is_interactive else subprocess.DEVNULL) as process:
+            [
+                "setpriv",
+                "--pdeathsig",
+                "KILL",
+                "unshare",
+                "--net",
+                "--mount",
+                "--pid",
+                "--ipc",
+                "--uts",
+                "--cgroup",
+                "--fork",
+                "--kill-child",
+                "--mount-proc",
+                sys.executable,
+                "-m",
+                __name__,
+                *command,
+            ],
+            cwd=CHECKOUT,
+            env=environment,
+            preexec_fn=join_cgroups,
+            start_new_session=not is_interactive,
+            stdin=None if is_interactive else subprocess.DEVNULL,
+        ) as process:
             try:
                 return process.wait()
             finally:
@@ -93,15 +122,20 @@ def run_inside(work: Work, command: Sequence[str], programs: Sequence[Path], *, 
                     signal.signal(number, signal.SIG_IGN)
                 process.kill()
     finally:
-        until(f"the removal of the cgroups raftmft-{work.folder.name}",
-              lambda: all([_remove_cgroup(group) for group in groups]))
+        until(
+            f"the removal of the cgroups raftmft-{work.folder.name}",
+            lambda: all([_remove_cgroup(group) for group in groups]),
+        )
 
 
 def _own_cgroups() -> dict[str, Path]:
     """Maps the controllers of each hierarchy that the lab uses, such as "cpu,cpuacct", to this process's cgroup."""
     lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
-    return {names: CGROUPS / names.removeprefix("name=") / path.lstrip("/") for _, names, path in lines
-            if set(names.split(",")) & set(CONTROLLERS)}
+    return {
+        names: CGROUPS / names.removeprefix("name=") / path.lstrip("/")
+        for _, names, path in lines
+        if set(names.split(",")) & set(CONTROLLERS)
+    }
 
 
 def _remove_cgroup(group: Path) -> bool:

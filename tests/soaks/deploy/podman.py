@@ -33,13 +33,33 @@ network_config_dir = "{networks}"
 
 def prepare(work: Work) -> Path:
     """Installs the tools of both container platforms and builds what the image needs. Returns the tools' directory."""
-    work.apt("podman", "runc", "netavark", "aardvark-dns", "iptables", "containerd", "containernetworking-plugins",
-             "conntrack", "dnsmasq-base", "openssl")
+    work.apt(
+        "podman",
+        "runc",
+        "netavark",
+        "aardvark-dns",
+        "iptables",
+        "containerd",
+        "containernetworking-plugins",
+        "conntrack",
+        "dnsmasq-base",
+        "openssl",
+    )
     if not work.image:
         _offline_source(work)
         work.executable()
-    return work.conda("tools", "kubernetes-server", "kubernetes-node", "kubernetes-client", "kubernetes-helm", "etcd",
-                      "docker-compose") / "bin"
+    return (
+        work.conda(
+            "tools",
+            "kubernetes-server",
+            "kubernetes-node",
+            "kubernetes-client",
+            "kubernetes-helm",
+            "etcd",
+            "docker-compose",
+        )
+        / "bin"
+    )
 
 
 def start(work: Work) -> None:
@@ -49,9 +69,13 @@ def start(work: Work) -> None:
         socket = Path(os.environ["DOCKER_HOST"].removeprefix("unix://"))
         if not socket.exists():
             # The default limits may exceed the machine's hard limits.
-            Path(os.environ["CONTAINERS_CONF"]).write_text(_CONFIGURATION.format(
-                files=resource.getrlimit(resource.RLIMIT_NOFILE)[1], networks=folder / "networks",
-                processes=resource.getrlimit(resource.RLIMIT_NPROC)[1]))
+            Path(os.environ["CONTAINERS_CONF"]).write_text(
+                _CONFIGURATION.format(
+                    files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
+                    networks=folder / "networks",
+                    processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
+                )
+            )
             run("podman", "info")
             (containers := lab.CGROUPS / "cpu/libpod_parent").mkdir(exist_ok=True)
             (containers / "cpu.shares").write_text(str(lab.CPU_SHARES))
@@ -88,7 +112,15 @@ def _import_base(work: Work) -> None:
     root = work.copy_root(work.debian_root(BASE_SUITE), "base")
     shutil.copytree(_offline_source(work), root / "offline")
     (root / "etc/apt/sources.list").write_text("deb [trusted=yes] file:/offline ./\n")
-    run("bash", "-o", "pipefail", "-c", 'tar -c --exclude "./usr/share/doc/*" --exclude "./usr/share/locale/*" '
-        '--exclude "./var/lib/apt/lists/*" . | podman import -c "ENV PATH=$1" - "$0"', BASE_IMAGE,
-        "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", cwd=root)
+    run(
+        "bash",
+        "-o",
+        "pipefail",
+        "-c",
+        'tar -c --exclude "./usr/share/doc/*" --exclude "./usr/share/locale/*" '
+        '--exclude "./var/lib/apt/lists/*" . | podman import -c "ENV PATH=$1" - "$0"',
+        BASE_IMAGE,
+        "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        cwd=root,
+    )
     shutil.rmtree(root)

@@ -46,6 +46,7 @@ def scenario(*platforms: str, order: int = 50, prepare: Callable[[Work], object]
     shared Deployment, with three healthy members and running clients, and must leave it so. Otherwise it gets the Work.
     `prepare` runs beforehand outside the lab, where it can download.
     """
+
     def register(function: F) -> F:
         assert set(platforms) <= set(PLATFORMS), platforms
         _registered.extend(Scenario(platform, order, function, prepare) for platform in platforms)

@@ -40,32 +40,65 @@ class Work:
         """Installs the Debian packages that this machine lacks."""
         if not shutil.which("apt-get"):
             raise Unavailable("this soak installs its tools with apt-get; run it on Debian or Ubuntu")
-        missing = [name for name in packages if call("dpkg-query", "-Wf", "${db:Status-Status}", name).stdout
-                   != "installed"]
+        missing = [
+            name for name in packages if call("dpkg-query", "-Wf", "${db:Status-Status}", name).stdout != "installed"
+        ]
         if missing:
             self._announce(f"installing {' '.join(missing)}")
             run("apt-get", "update", timeout_s=BUILD_LIMIT_S)
-            run("apt-get", "install", "-y", "--no-install-recommends", "--no-remove", *missing,
-                env={"DEBIAN_FRONTEND": "noninteractive"}, timeout_s=BUILD_LIMIT_S)
+            run(
+                "apt-get",
+                "install",
+                "-y",
+                "--no-install-recommends",
+                "--no-remove",
+                *missing,
+                env={"DEBIAN_FRONTEND": "noninteractive"},
+                timeout_s=BUILD_LIMIT_S,
+            )
 
     def conda(self, name: str, *packages: str) -> Path:
         """Returns a prefix with these packages from conda-forge."""
+
         def create(prefix: Path) -> None:
             if not shutil.which("micromamba"):
                 raise Unavailable(f"micromamba is needed to install {packages[0]}; put it on the PATH")
-            run("micromamba", "create", "-qy", "-p", prefix, "--override-channels", "-c", "conda-forge", *packages,
-                timeout_s=BUILD_LIMIT_S)
+            run(
+                "micromamba",
+                "create",
+                "-qy",
+                "-p",
+                prefix,
+                "--override-channels",
+                "-c",
+                "conda-forge",
+                *packages,
+                timeout_s=BUILD_LIMIT_S,
+            )
 
         return self.cached(name, packages, create)
 
     def debian_root(self, suite: str, *packages: str) -> Path:
         """Returns a minimal Debian with these further packages. Change only a `copy_root` of it."""
+
         def create(root: Path) -> None:
             self.apt("debootstrap", "eatmydata")
             # In namespaces of its own, an interrupted debootstrap leaves no mounts or processes behind.
-            run("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "eatmydata", "debootstrap",
-                "--variant=minbase", *([f"--include={','.join(packages)}"] if packages else []), suite, root,
-                timeout_s=BUILD_LIMIT_S)
+            run(
+                "unshare",
+                "--mount",
+                "--pid",
+                "--fork",
+                "--kill-child",
+                "--mount-proc",
+                "eatmydata",
+                "debootstrap",
+                "--variant=minbase",
+                *([f"--include={','.join(packages)}"] if packages else []),
+                suite,
+                root,
+                timeout_s=BUILD_LIMIT_S,
+            )
             for archive in root.glob("var/cache/apt/archives/*.deb"):
                 archive.unlink()
 
@@ -79,12 +112,22 @@ class Work:
 
     def debs(self, suite: str, *packages: str) -> Path:
         """Returns the DIRECTORY of `deb [trusted=yes] file:DIRECTORY ./`, from which a minimal Debian gets packages."""
+
         def create(source: Path) -> None:
             self.apt("dpkg-dev")
             root = self.copy_root(self.debian_root(suite), "apt")
             (source / "partial").mkdir(parents=True)
-            apt = ("apt-get", "-o", f"Dir={root}", "-o", f"Dir::State::status={root}/var/lib/dpkg/status",
-                   "-o", f"Dir::Cache::archives={source}", "-o", "APT::Sandbox::User=root")
+            apt = (
+                "apt-get",
+                "-o",
+                f"Dir={root}",
+                "-o",
+                f"Dir::State::status={root}/var/lib/dpkg/status",
+                "-o",
+                f"Dir::Cache::archives={source}",
+                "-o",
+                "APT::Sandbox::User=root",
+            )
             run(*apt, "update", timeout_s=BUILD_LIMIT_S)
             run(*apt, "install", "-y", "--download-only", "--no-install-recommends", *packages, timeout_s=BUILD_LIMIT_S)
             for archive in list(source.glob("*%*.deb")):  # apt would decode the %3a of an epoch in a file: URL

@@ -36,7 +36,8 @@ def wait_for_promise(site: Site) -> int:
     "Can lose 0" is accepted only while a fault lasts. Otherwise, the cluster is still repairing itself.
     """
     answers: dict[str, list[tuple[float, int | None]]] = {
-        name: [(time.monotonic(), None)] for name in site.names if name not in site.old_names}
+        name: [(time.monotonic(), None)] for name in site.names if name not in site.old_names
+    }
     least = 0 if site.impaired or site.switched_off or "lossy-links" in site.plan.events else 1
     stop = threading.Event()
 
@@ -86,12 +87,13 @@ def run_round(site: Site) -> None:
     if site.old_names and count > 1:  # an old release acknowledges a file before its third copy is stored
         site.stop_clients()
         count = wait_for_promise(site)
-    affected = {*site.affected, *site.names[site.plan.members:]}
+    affected = {*site.affected, *site.names[site.plan.members :]}
     status = site.status(min(site.working(), key=affected.__contains__))
     # An election can also hide a defect, because a new leader starts to replicate to each follower from scratch.
     spares_leader = site.rng.random() < 0.3 or "reverted-member" in site.plan.events
-    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng,
-                             spares_leader=spares_leader)
+    victims = choose_victims(
+        count, site.running(), affected, status.get("leader"), site.rng, spares_leader=spares_leader
+    )
     site.switch_off(*victims)
     site.report(f"can lose {count} {status.get('reasons')}; killed {', '.join(victims) or 'nobody'}")
     check_service(site)
@@ -136,14 +138,22 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="of the first round; each further one has the next")
     parser.add_argument("--rounds", type=int, default=len(CYCLE), help="the default covers every event")
     parser.add_argument("--members", type=int, choices=(3, 5), default=0, help="default: 3 and 5 in turn")
-    parser.add_argument("--events", nargs="+", choices=EVENTS, default=(), metavar="EVENT",
-                        help=f"apply exactly these in each round: {', '.join(EVENTS)}")
+    parser.add_argument(
+        "--events",
+        nargs="+",
+        choices=EVENTS,
+        default=(),
+        metavar="EVENT",
+        help=f"apply exactly these in each round: {', '.join(EVENTS)}",
+    )
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed round")
     add_old_members_option(parser)
     options = parser.parse_args()
     try:
-        plans = [plan_round(seed, options.members, options.old_members, options.events)
-                 for seed in range(options.seed, options.seed + options.rounds)]
+        plans = [
+            plan_round(seed, options.members, options.old_members, options.events)
+            for seed in range(options.seed, options.seed + options.rounds)
+        ]
     except ValueError as error:
         parser.error(str(error))
     with host_faults.preloaded():

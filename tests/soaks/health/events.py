@@ -83,7 +83,8 @@ def reverted_majority(site: Site, _: str) -> None:
 def _names_recovery(site: Site, name: str) -> bool:
     status = site.status(name)
     return status.get("verdict") != "ok" and all(
-        "raftmft recover" in text for text in (json.dumps(status), site.log(name)))
+        "raftmft recover" in text for text in (json.dumps(status), site.log(name))
+    )
 
 
 def _recover(site: Site, survivor: str) -> None:
@@ -107,8 +108,7 @@ def _add_host(site: Site) -> str:
 
 def join(site: Site, _: str) -> None:
     name = _add_host(site)
-    site.join(name, site.names[0], "--name", name, "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
-              *port_options())
+    site.join(name, site.names[0], "--name", name, "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options())
     port = load(site.folder / name).sftp_port
     site.node(name)["sftp"] = f"127.0.0.1:{port}"
     with open(site.about["known_hosts"], "a") as known_hosts:
@@ -123,8 +123,9 @@ def clone(site: Site, original: str) -> None:
     before = site.pid(original), key.read_bytes()
     settings = site.snapshot(original).rename(site.folder / name) / "raftmft.toml"
     ports = iter(port_options("--https-port", "--ftp-port")[1::2])
-    settings.write_text(re.sub(r"(?m)^(\w+_port) = [1-9]\d*", lambda found: f"{found[1]} = {next(ports)}",
-                               settings.read_text()))
+    settings.write_text(
+        re.sub(r"(?m)^(\w+_port) = [1-9]\d*", lambda found: f"{found[1]} = {next(ports)}", settings.read_text())
+    )
     assert "clone" in _refusal(site, name), "the clone has exited for another reason"
     assert (site.pid(original), key.read_bytes()) == before, f"the clone has displaced {original}"
     site.discard(name)
@@ -197,8 +198,12 @@ def replaced_disk(site: Site, name: str) -> None:
 def damaged(site: Site, name: str, *, files: str) -> None:
     """Flips a bit in the name of an acknowledged file, wherever these files contain it, and restarts the node."""
     position, by = site.rng.choice((0, -1)), site.rng.choice((signal.SIGTERM, signal.SIGKILL))
-    site.wait(f"an upload in {files} of {name}", lambda: any(
-        _flip((site.folder / name).glob(files), site.load.acknowledged[at].name.encode()) for at in (position, -1)))
+    site.wait(
+        f"an upload in {files} of {name}",
+        lambda: any(
+            _flip((site.folder / name).glob(files), site.load.acknowledged[at].name.encode()) for at in (position, -1)
+        ),
+    )
     site.switch_off(name, by=by)
     site.switch_on(name)
 

@@ -10,8 +10,17 @@ CLUSTER_EVENTS = ("reverted-majority", "clocks-ahead", "switched-off")
 """These stop the whole cluster. A member of an old release cannot recover from them."""
 MILD_EVENTS = ("clone", "join", "lossy-links")
 """These take no member out of service."""
-MEMBER_EVENTS = ("replaced-disk", "unmounted-disk", "reverted-member", "damaged-log", "damaged-state",
-                 "slow-follower", "hung-follower", "slow-leader", "hung-leader")
+MEMBER_EVENTS = (
+    "replaced-disk",
+    "unmounted-disk",
+    "reverted-member",
+    "damaged-log",
+    "damaged-state",
+    "slow-follower",
+    "hung-follower",
+    "slow-leader",
+    "hung-leader",
+)
 """Each takes one member out of service, so together they may affect only a minority."""
 EVENTS = CLUSTER_EVENTS + MILD_EVENTS + MEMBER_EVENTS
 """In the order in which a round applies them."""
@@ -36,8 +45,10 @@ class Plan:
     @property
     def command(self) -> str:
         """The command that repeats this round."""
-        return (f"./scripts/soak health --seed {self.seed} --rounds 1 --members {self.members} "
-                f"--old-members {self.old_members} --events {' '.join(self.events)}")
+        return (
+            f"./scripts/soak health --seed {self.seed} --rounds 1 --members {self.members} "
+            f"--old-members {self.old_members} --events {' '.join(self.events)}"
+        )
 
 
 def plan_round(seed: int, members: int = 0, old_members: int = 0, events: Collection[str] = ()) -> Plan:
@@ -82,8 +93,15 @@ def promised(answers: Sequence[tuple[float, int | None]]) -> int | None:
     return None
 
 
-def choose_victims(count: int, running: Sequence[str], affected: Collection[str], leader: str | None,
-                   rng: random.Random, *, spares_leader: bool = False) -> list[str]:
+def choose_victims(
+    count: int,
+    running: Sequence[str],
+    affected: Collection[str],
+    leader: str | None,
+    rng: random.Random,
+    *,
+    spares_leader: bool = False,
+) -> list[str]:
     """The worst case: members that no event has affected, and the leader first or last among those."""
     shuffled = rng.sample(running, len(running))
     return sorted(shuffled, key=lambda name: (name in affected, (name == leader) == spares_leader))[:count]

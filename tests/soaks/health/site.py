@@ -122,8 +122,13 @@ class Site(MixedCluster):
         shutil.rmtree(self.folder / name)
 
     def make_leader(self, name: str) -> None:
-        self.wait(f"{name} to take the lead", lambda: self.status(name).get("leader") == name or self.run(
-            "member", "transfer-leader", name, node=name, check=False).returncode == 0)
+        self.wait(
+            f"{name} to take the lead",
+            lambda: (
+                self.status(name).get("leader") == name
+                or self.run("member", "transfer-leader", name, node=name, check=False).returncode == 0
+            ),
+        )
 
     def supervise(self) -> None:
         """A node that an event has affected may exit, and is restarted. No other node may exit."""
@@ -159,7 +164,10 @@ class Site(MixedCluster):
         tolerated = 1 if self.old_names else self.plan.members // 2
 
         def is_ok(status: dict[str, Any]) -> bool:
-            return (status.get("verdict") == "ok" and status["can_lose"]["members"] >= tolerated
-                    and [member["name"] for member in status["members"]] == self.names)
+            return (
+                status.get("verdict") == "ok"
+                and status["can_lose"]["members"] >= tolerated
+                and [member["name"] for member in status["members"]] == self.names
+            )
 
         self.wait('status "ok" at every member', lambda: all(is_ok(self.status(name)) for name in self.names))

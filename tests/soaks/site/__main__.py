@@ -119,8 +119,10 @@ def find_violations(folder: Path, options: argparse.Namespace) -> list[str]:
     ledger = Ledger(folder / "ledger.jsonl")
     violations: list[str] = []
     (folder / "company").mkdir()
-    with (running_hosts(folder, options.seed, released=not options.no_upgrade, program=program) as hosts,
-          Company(hosts, ledger, options.seed, folder / "company") as company):
+    with (
+        running_hosts(folder, options.seed, released=not options.no_upgrade, program=program) as hosts,
+        Company(hosts, ledger, options.seed, folder / "company") as company,
+    ):
         try:
             Run(hosts, company, ledger, violations).perform(events, options.seed, options.minutes * 60)
         except Exception as error:
@@ -136,10 +138,16 @@ def main() -> int:
     """1 if the run failed, or if it has not found the deliberate defect."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int, default=0, help="seeds 0 to 4 together contain every event")
-    parser.add_argument("--minutes", type=float, default=20.0,
-                        help="the least duration of the days; with 0, growth is not measured")
-    parser.add_argument("--events", nargs="*", choices=(*EVENTS, "none"), metavar="EVENT",
-                        help=f"apply only these, or none: {', '.join(EVENTS)}")
+    parser.add_argument(
+        "--minutes", type=float, default=20.0, help="the least duration of the days; with 0, growth is not measured"
+    )
+    parser.add_argument(
+        "--events",
+        nargs="*",
+        choices=(*EVENTS, "none"),
+        metavar="EVENT",
+        help=f"apply only these, or none: {', '.join(EVENTS)}",
+    )
     parser.add_argument("--no-upgrade", action="store_true", help="start on this version")
     parser.add_argument("--defect", choices=DEFECTS, help="run a defective product, and succeed if its check fails")
     options = parser.parse_args()

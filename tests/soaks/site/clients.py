@@ -141,9 +141,19 @@ class Sftp(Client):
 
     def _run(self, command: str) -> str:
         self._process = self._process or subprocess.Popen(
-            self.access.hosts.front.sftp_command("n1", *self._options, "-o", "LogLevel=ERROR", user=self.last.user,
-                                                 key=str(self.access.key(self.account))),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+            self.access.hosts.front.sftp_command(
+                "n1",
+                *self._options,
+                "-o",
+                "LogLevel=ERROR",
+                user=self.last.user,
+                key=str(self.access.key(self.account)),
+            ),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
         output = ""
         with self._watchdog():
             with suppress(BrokenPipeError):
@@ -192,11 +202,27 @@ class _Curl(Client):
 
     def _curl(self, path: str, *options: object) -> str:
         done = subprocess.run(
-            ["curl", "-qsS", "--noproxy", "*", "--path-as-is", "--max-time", str(TIMEOUT_S),
-             "--cacert", self.access.hosts.front.ca,
-             "--user", f"{self.last.user}:{self.access.secrets[self.account]}",
-             "-w", "\n%{response_code}", *options, *self._target(quote(path))],
-            capture_output=True, text=True, errors="replace")
+            [
+                "curl",
+                "-qsS",
+                "--noproxy",
+                "*",
+                "--path-as-is",
+                "--max-time",
+                str(TIMEOUT_S),
+                "--cacert",
+                self.access.hosts.front.ca,
+                "--user",
+                f"{self.last.user}:{self.access.secrets[self.account]}",
+                "-w",
+                "\n%{response_code}",
+                *options,
+                *self._target(quote(path)),
+            ],
+            capture_output=True,
+            text=True,
+            errors="replace",
+        )
         output, _, status = done.stdout.rpartition("\n")
         if done.returncode:
             raise Failure(f"{status} {done.stderr}{output}", is_refusal=int(status or 0) in self.refusals)

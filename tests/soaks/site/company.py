@@ -172,9 +172,13 @@ class Company:
             with role.client() as client:
                 role.collect(client)
         if self.day > DAYS_WITHOUT_STOCK.stop:
-            self._wait("the mail about the missed stock list", lambda: any(
-                "stock-list" in mail.subject and "did not arrive" in mail.subject
-                for mail in self.servers.mail.received))
+            self._wait(
+                "the mail about the missed stock list",
+                lambda: any(
+                    "stock-list" in mail.subject and "did not arrive" in mail.subject
+                    for mail in self.servers.mail.received
+                ),
+            )
 
     def _finish_sending(self, role: Role) -> None:
         with role.client() as client:
@@ -216,14 +220,19 @@ class Company:
         self.servers.bank.hooks[step] = lambda *_: (is_reached.set(), is_over.wait(GUARD_S))
         try:
             self._wait(f"a push to reach the step {step}", is_reached.is_set)
-            yield self._wait("the member that pushes", lambda: [
-                one["member"] for one in self._events("waiting") if "bank" in one["destination"] and one["member"]])[-1]
+            yield self._wait(
+                "the member that pushes",
+                lambda: [
+                    one["member"] for one in self._events("waiting") if "bank" in one["destination"] and one["member"]
+                ],
+            )[-1]
         finally:
             del self.servers.bank.hooks[step]
             is_over.set()
 
     def login_rush(self) -> None:
         """Many clients log in at once. A client may be told to try again, but never that its credentials are wrong."""
+
         def log_in(role: Role) -> None:
             with role.client() as client:
                 deadline = time.monotonic() + GUARD_S
@@ -289,13 +298,21 @@ class Company:
             self._wait("two waiting batches", lambda: len(self._events("waiting", "payments")) >= 2)
             for name in sorted({"payments", "payees"} & set(rules)):
                 timeout = f" timeout={self.random.randint(40, 90)}s"
-                self.hosts.admin("rule", "set", name, *(
-                    f"--do={action}{timeout * action.startswith('push')}" for action in rules[name]["actions"]))
+                self.hosts.admin(
+                    "rule",
+                    "set",
+                    name,
+                    *(f"--do={action}{timeout * action.startswith('push')}" for action in rules[name]["actions"]),
+                )
                 for event in self._events("waiting", name)[-1:]:
                     self.hosts.admin("event", "retry", str(event["id"]), check=False)  # it may have ended
 
 
 def _is_senders_fault(event: dict[str, Any]) -> bool:
     """Whether the first action could not convert or unpack the file. The checks find any good file that this drops."""
-    return (event["rule"] in ("payments", "payees", "unpack-sales") and event["facts"]["event"] == "upload"
-            and not event["actions_done"] and "batch" in event)
+    return (
+        event["rule"] in ("payments", "payees", "unpack-sales")
+        and event["facts"]["event"] == "upload"
+        and not event["actions_done"]
+        and "batch" in event
+    )

@@ -23,16 +23,24 @@ Document = dict[str, Any]
 def adapted_example(servers: Servers, public_url: str, keys: dict[str, str]) -> Document:
     """Changes only addresses, credentials and periods. `keys` has the users' public keys."""
     site = yaml.safe_load(re.sub(r"(?<=icap://)[^/]+", servers.address("scanner"), EXAMPLE.read_text()))
-    site["options"] |= {"https.public_url": public_url,
-                        "rules.allowed_hosts": ",".join(map(servers.address, servers.lines))}
+    site["options"] |= {
+        "https.public_url": public_url,
+        "rules.allowed_hosts": ",".join(map(servers.address, servers.lines)),
+    }
     for user, key in keys.items():
         site["users"][user]["keys"] = [key]
     bank = servers.bank
-    site["connections"]["bank"] |= {"url": f"sftp://trading@{servers.address('bank')}",
-                                    "host_key": bank.host_key.read_text(), "key": {"file": str(bank.key)}}
+    site["connections"]["bank"] |= {
+        "url": f"sftp://trading@{servers.address('bank')}",
+        "host_key": bank.host_key.read_text(),
+        "key": {"file": str(bank.key)},
+    }
     site["connections"]["retailer"]["url"] = f"http://{servers.address('retailer')}/as2"
-    site["mail"] |= {"server": servers.address("mail"), "ca": CA_PEM,
-                     "password": {"file": str(private_file(bank.key.with_name("mail.password"), PASSWORD))}}
+    site["mail"] |= {
+        "server": servers.address("mail"),
+        "ca": CA_PEM,
+        "password": {"file": str(private_file(bank.key.with_name("mail.password"), PASSWORD))},
+    }
     others = set(re.findall(r"://(?:\w+@)?([\w.-]+)", yaml.safe_dump(site))) - {"127.0.0.1"}
     assert not others, f"the example names servers that the soak does not run: {others}"
     _shorten_periods(site)

@@ -40,18 +40,31 @@ class Defect:
 
 DEFECTS: dict[str, Defect] = {
     "skipped-push": Defect(
-        "delivery", "features/rules/actions/push.py", "    link = _Link(job)\n",
-        "    if job.facts['name'] == 'payment-b.xml':\n        return 'stored'\n    link = _Link(job)\n"),
+        "delivery",
+        "features/rules/actions/push.py",
+        "    link = _Link(job)\n",
+        "    if job.facts['name'] == 'payment-b.xml':\n        return 'stored'\n    link = _Link(job)\n",
+    ),
     "shared-directory": Defect(
-        "confidentiality", "core/identity/access/divisions.py", "subdirectory.replace(USER_PLACEHOLDER, user).encode()",
-        "subdirectory.replace(USER_PLACEHOLDER, user.replace('warehouse', 'supplier')).encode()"),
+        "confidentiality",
+        "core/identity/access/divisions.py",
+        "subdirectory.replace(USER_PLACEHOLDER, user).encode()",
+        "subdirectory.replace(USER_PLACEHOLDER, user.replace('warehouse', 'supplier')).encode()",
+    ),
     "unaudited-deletion": Defect(
-        "records", "core/fs/name_changes.py", 'self._record("remove", principal, resolved.path, size=size)',
-        'principal.user == "supplier" or self._record("remove", principal, resolved.path, size=size)'),
+        "records",
+        "core/fs/name_changes.py",
+        'self._record("remove", principal, resolved.path, size=size)',
+        'principal.user == "supplier" or self._record("remove", principal, resolved.path, size=size)',
+    ),
     # These two need the event scanner-outage.
     "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages), ", ""),
     "endless-outage": Defect("status", "node/api/outages.py", "self.works((INSPECTOR, rule))", "pass"),
-    "leaked-scans": Defect("growth", "features/rules/actions/icap.py", "plain.socket.close()",
-                           "globals()[repr(plain)] = plain, b'x' * 1_000_000"),
+    "leaked-scans": Defect(
+        "growth",
+        "features/rules/actions/icap.py",
+        "plain.socket.close()",
+        "globals()[repr(plain)] = plain, b'x' * 1_000_000",
+    ),
     "unreclaimed-space": Defect("growth", "node/chunks/reclaimer.py", "await self._reclaim()", "pass"),
 }

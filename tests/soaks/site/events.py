@@ -74,8 +74,12 @@ class Events:
         if event == "revoked-user":
             return company.revoke_user()
         if event:
-            {"login-rush": company.login_rush, "renamed-user": company.rename_user, "edited-rule": company.edit_rule,
-             "cut-push": company.cut_push}[event]()
+            {
+                "login-rush": company.login_rush,
+                "renamed-user": company.rename_user,
+                "edited-rule": company.edit_rule,
+                "cut-push": company.cut_push,
+            }[event]()
         return nullcontext()
 
     @contextmanager

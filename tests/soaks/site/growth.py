@@ -64,8 +64,10 @@ def unfreed_content(hosts: Hosts, ledger: Ledger) -> list[str]:
         if used_mib <= limit_mib or time.monotonic() > deadline:
             break
         time.sleep(1)
-    hosts.report(result := f"growth: {name} has {used_mib:.0f} MiB of content, and may have {limit_mib:.0f}; "
-                           f"{sum(upload.size for upload in uploads) / MIB:.0f} MiB were uploaded")
+    hosts.report(
+        result := f"growth: {name} has {used_mib:.0f} MiB of content, and may have {limit_mib:.0f}; "
+        f"{sum(upload.size for upload in uploads) / MIB:.0f} MiB were uploaded"
+    )
     return [result] if used_mib > limit_mib else []
 
 

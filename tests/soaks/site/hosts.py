@@ -87,14 +87,16 @@ class Hosts(Site):
     def api(self) -> Client:
         return Client(str(self.folder / self._healthiest()), None)
 
-    def run(self, *words: str, check: bool = True, input: bytes | None = None,
-            node: str | None = None) -> subprocess.CompletedProcess[bytes]:
+    def run(
+        self, *words: str, check: bool = True, input: bytes | None = None, node: str | None = None
+    ) -> subprocess.CompletedProcess[bytes]:
         """Runs a command on a working host, with the version that is installed there."""
         node = node or self._healthiest()
         program = self.program_of(node)
         env = {**os.environ, "RAFTMFT_DATA_DIR": str(self.folder / node), "PYTHONPATH": str(program)}
-        done = subprocess.run([*RAFTMFT, *words], cwd=program, env=env, input=input or b"", capture_output=True,
-                              timeout=COMMAND_LIMIT_S)
+        done = subprocess.run(
+            [*RAFTMFT, *words], cwd=program, env=env, input=input or b"", capture_output=True, timeout=COMMAND_LIMIT_S
+        )
         assert not check or done.returncode in (0, 3), f"{words}: {done.returncode} {done.stderr.decode()}"
         return done
 
@@ -182,9 +184,18 @@ class Hosts(Site):
         self.wait("the members to connect to the gateway", lambda: self.gateway.state()["members"] == self.names)
 
     def _host_options(self, name: str) -> list[str]:
-        return ["--name", name, "--advertise", HOST, "--listen", HOST, *(
-            f"--{kind}-port={self.node(name)[kind].rpartition(':')[2]}"
-            for kind in ("sftp", "https", "ftp", "peer", "gossip", "admin"))]
+        return [
+            "--name",
+            name,
+            "--advertise",
+            HOST,
+            "--listen",
+            HOST,
+            *(
+                f"--{kind}-port={self.node(name)[kind].rpartition(':')[2]}"
+                for kind in ("sftp", "https", "ftp", "peer", "gossip", "admin")
+            ),
+        ]
 
     def _start_new_host(self, name: str) -> None:
         self.switch_on(name)

@@ -194,8 +194,9 @@ class Ledger:
         self._end(self._begin(Milestone(name=milestone)))
 
     @contextmanager
-    def _request(self, kind: type[AnyRequest], account: str, protocol: str, path: str,
-                 **fields: Any) -> Iterator[AnyRequest]:
+    def _request(
+        self, kind: type[AnyRequest], account: str, protocol: str, path: str, **fields: Any
+    ) -> Iterator[AnyRequest]:
         request = self._begin(kind(account=account, user=self.user_of(account), protocol=protocol, path=path, **fields))
         try:
             yield request

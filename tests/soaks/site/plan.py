@@ -12,8 +12,14 @@ from tests.soaks.health.plan import EVENTS as HEALTH_EVENTS
 
 OUTAGES = ("bank-outage", "retailer-outage", "scanner-outage", "mail-outage", "backup-outage")
 COMPANY_EVENTS = (*OUTAGES, "login-rush", "renamed-user", "revoked-user", "edited-rule", "cut-push")
-HOST_EVENTS = ("killed-leader", "killed-follower", "killed-cluster", "killed-sender", "gateway-restart",
-               "replaced-host")
+HOST_EVENTS = (
+    "killed-leader",
+    "killed-follower",
+    "killed-cluster",
+    "killed-sender",
+    "gateway-restart",
+    "replaced-host",
+)
 EVENTS = COMPANY_EVENTS + HOST_EVENTS + HEALTH_EVENTS
 CLOCK_EVENTS = ("clocks-ahead", "switched-off")
 """The cluster's recorded time stands still after these, so they come last."""
@@ -48,6 +54,8 @@ def plan_steps(events: Collection[str], rng: random.Random) -> list[Step]:
     steps = [Step("", event, event in CLUSTER_EVENTS) for event in shuffled if event in SOLITARY_EVENTS]
     of_company = [event for event in shuffled if event in COMPANY_EVENTS]
     of_hosts = [event for event in shuffled if event not in COMPANY_EVENTS + SOLITARY_EVENTS]
-    steps += [Step(company_event, host_event, bool(host_event) and rng.random() < 0.2)
-              for company_event, host_event in zip_longest(of_company, of_hosts, fillvalue="")]
+    steps += [
+        Step(company_event, host_event, bool(host_event) and rng.random() < 0.2)
+        for company_event, host_event in zip_longest(of_company, of_hosts, fillvalue="")
+    ]
     return rng.sample(steps, len(steps))

@@ -20,9 +20,14 @@ SLOW_FAILURE_S = 20
 """An upload that takes this long to fail is repeated only on the next day."""
 DAYS_WITHOUT_STOCK = range(3, 7)
 NOT_ASCII = "€".encode()
-PRIVATE_FILES = (("warehouse", "inbox/{user}/stock.csv"), ("supplier", "inbox/{user}/terms.txt"),
-                 ("supplier", "outbox/{user}/purchase.csv"), ("shop", "errors/{user}/sales.zip"),
-                 ("finance", "statements/statement.xml"), ("finance", "{user}/rejected/payees.csv"))
+PRIVATE_FILES = (
+    ("warehouse", "inbox/{user}/stock.csv"),
+    ("supplier", "inbox/{user}/terms.txt"),
+    ("supplier", "outbox/{user}/purchase.csv"),
+    ("shop", "errors/{user}/sales.zip"),
+    ("finance", "statements/statement.xml"),
+    ("finance", "{user}/rejected/payees.csv"),
+)
 """Files that others ask for, with the account whose name is in the path."""
 
 
@@ -98,8 +103,11 @@ class Role:
     def for_office(self, name: str) -> dict[str, Any]:
         """What the ledger expects of a partner's file."""
         is_order = name.startswith("order")
-        return {"readers": ("office", "finance") if is_order else ("office",), "is_archived": is_order,
-                "destinations": (("office", f"/inbox/{self.ledger.user_of(self.account)}/{name}"),)}
+        return {
+            "readers": ("office", "finance") if is_order else ("office",),
+            "is_archived": is_order,
+            "destinations": (("office", f"/inbox/{self.ledger.user_of(self.account)}/{name}"),),
+        }
 
     def sometimes_send_virus(self, client: Client, name: str) -> None:
         if self.day % 4 == 1:
@@ -134,8 +142,12 @@ class Supplier(Partner):
             with InterruptedSftp(self.access, self.account) as interrupted:
                 if interrupted.put("/in/catalog.pdf", catalog, **expected) != ACKNOWLEDGED:
                     self.queue("/in/catalog.pdf", catalog, is_resumed=True, **expected)
-        self.queue("/in/order-confirmation.csv", self.content(), temporary_path="/in/order-confirmation.csv.part",
-                   **self.for_office("order-confirmation.csv"))
+        self.queue(
+            "/in/order-confirmation.csv",
+            self.content(),
+            temporary_path="/in/order-confirmation.csv.part",
+            **self.for_office("order-confirmation.csv"),
+        )
 
 
 class Warehouse(Partner):
@@ -157,14 +169,19 @@ class Shop(Partner):
         self.sometimes_send_virus(client, "returns.csv")
         self.queue(self.own_file, self.content(), **self.for_office("returns.csv"))
         if self.has_whole_example and self.day % 2:
-            self.queue("/in/sales.zip", self.content(INLINE), is_unprocessable=True,
-                       **self.for_office("sales/sales.csv"))
+            self.queue(
+                "/in/sales.zip", self.content(INLINE), is_unprocessable=True, **self.for_office("sales/sales.csv")
+            )
         entries = {"sales.csv": self.content(ONE_CHUNK, ONE_CHUNK, SEVERAL_CHUNKS), "totals.csv": self.content(INLINE)}
         with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
             for name, content in entries.items():
                 archive.writestr(name, content)
-        self.queue("/in/sales.zip", packed.getvalue(), **self.for_office("sales/sales.csv"),
-                   entries=tuple((name, digest_of(content)) for name, content in entries.items()))
+        self.queue(
+            "/in/sales.zip",
+            packed.getvalue(),
+            **self.for_office("sales/sales.csv"),
+            entries=tuple((name, digest_of(content)) for name, content in entries.items()),
+        )
 
 
 class Retailer(Role):
@@ -197,18 +214,29 @@ class Finance(Role):
         if self.has_whole_example:
             for _ in range(self.random.randint(1, 2)):
                 is_bad = self.random.random() < 0.15
-                self.queue("/payments/payees.csv", self.content() + NOT_ASCII * is_bad, is_unprocessable=is_bad,
-                           destinations=(("bank", "lists/payees.csv"),), sequence="payees")
+                self.queue(
+                    "/payments/payees.csv",
+                    self.content() + NOT_ASCII * is_bad,
+                    is_unprocessable=is_bad,
+                    destinations=(("bank", "lists/payees.csv"),),
+                    sequence="payees",
+                )
 
     def _queue_batch(self, *, is_bad: bool) -> None:
-        files = {f"payment-{letter}.xml": self.content() for letter in "abc"[:self.random.randint(2, 3)]}
+        files = {f"payment-{letter}.xml": self.content() for letter in "abc"[: self.random.randint(2, 3)]}
         if is_bad:
             files[self.random.choice(list(files))] += NOT_ASCII
         digests = tuple(map(digest_of, files.values()))
         for name, content in (files | {"batch.done": self.content(32)}).items():
             order = {"sequence": "payments", "announces": () if name in files else digests}
-            self.queue(f"/payments/{name}", content, destinations=(("bank", f"in/{name}"),), is_archived=not is_bad,
-                       is_unprocessable=is_bad, **(order if self.has_whole_example else {}))
+            self.queue(
+                f"/payments/{name}",
+                content,
+                destinations=(("bank", f"in/{name}"),),
+                is_archived=not is_bad,
+                is_unprocessable=is_bad,
+                **(order if self.has_whole_example else {}),
+            )
 
     def collect(self, client: Client) -> None:
         self.read_new_files(client, "/statements")
@@ -228,13 +256,22 @@ class Office(Role):
         self._leave(client, "supplier", "purchase.csv")
         if self.has_whole_example:
             for name in ("invoice-a.edi", "invoice-b.edi"):
-                self.queue(f"/outbox/retailer/{name}", self.content(), readers=("retailer",), sequence="invoices",
-                           destinations=(("retailer", name),))
+                self.queue(
+                    f"/outbox/retailer/{name}",
+                    self.content(),
+                    readers=("retailer",),
+                    sequence="invoices",
+                    destinations=(("retailer", name),),
+                )
 
     def _leave(self, client: Client, partner: str, name: str) -> None:
         """Is not repeated, because the path may belong to someone else after a rename."""
-        client.put(f"/outbox/{self.ledger.user_of(partner)}/{name}", self.content(), readers=(partner,),
-                   destinations=((partner, f"/out/{name}"),))
+        client.put(
+            f"/outbox/{self.ledger.user_of(partner)}/{name}",
+            self.content(),
+            readers=(partner,),
+            destinations=((partner, f"/out/{name}"),),
+        )
 
     def collect(self, client: Client) -> None:
         for partner in ("supplier", "warehouse", *["retailer"] * self.has_whole_example):
@@ -252,8 +289,9 @@ class Bank(Role):
         self.servers.collect_leftovers()
         if not (file := self.servers.bank.root / "out/statement.xml").exists():
             content, path = self.content(), f"/statements/{file.name}"
-            with self.ledger.upload(self.account, "pull", path, content, readers=("finance",),
-                                    destinations=(("finance", path),)) as upload:
+            with self.ledger.upload(
+                self.account, "pull", path, content, readers=("finance",), destinations=(("finance", path),)
+            ) as upload:
                 (draft := self.servers.bank.root / "draft").write_bytes(content)
                 draft.rename(file)
                 upload.outcome = ACKNOWLEDGED

@@ -85,13 +85,20 @@ class Servers:
         logging.getLogger("mail.log").disabled = True  # aiosmtpd logs every login and every lost connection
         self.mail = stack.enter_context(Mailbox("starttls"))
         backup = stack.enter_context(Sshd(folder / "backup"))
-        ports = {"bank": _port_of(self.bank.address), "retailer": urlsplit(self.retailer.url).port,
-                 "scanner": _start_scanner(stack), "mail": _port_of(self.mail.server), "backup": backup.port}
+        ports = {
+            "bank": _port_of(self.bank.address),
+            "retailer": urlsplit(self.retailer.url).port,
+            "scanner": _start_scanner(stack),
+            "mail": _port_of(self.mail.server),
+            "backup": backup.port,
+        }
         self.lines = {name: stack.enter_context(FailingLine(port, port=take_port())) for name, port in ports.items()}
         target = backup.target()
         self.backup_arguments = (
             *(word.replace(target.address, self.address("backup")) for word in target.arguments),
-            "--passphrase-file", str(private_file(folder / "backup.pass", "correct horse battery\n")))
+            "--passphrase-file",
+            str(private_file(folder / "backup.pass", "correct horse battery\n")),
+        )
 
     def address(self, server: str) -> str:
         return f"{HOST}:{self.lines[server].port}"

@@ -44,8 +44,9 @@ class StatusCheck:
             return None
         return [*status["reasons"], *(f"{entry['kind']}: {entry['text']}" for entry in status["attention"])]
 
-    def _wait(self, symptom: str, is_met: Callable[[list[str]], bool], failure: str,
-              limit_s: float) -> tuple[str, float]:
+    def _wait(
+        self, symptom: str, is_met: Callable[[list[str]], bool], failure: str, limit_s: float
+    ) -> tuple[str, float]:
         began = time.monotonic()
         while True:
             self._hosts.supervise()

@@ -18,7 +18,7 @@ HASHES = {
     "argon2": PasswordHasher(1, 64, 2).hash(PASSWORD),
     "yescrypt": "$y$j9T$CeZ3VPCsTn5FxAwO0CbDr0$NIRJdUKSLg9wvDGzmEnwC/.zZaNE3LqGRODl2vEUz5A",
     "sha512": "$6$TjKalvkzdJN1t8R.$"
-              "8tGQd7hLYUAsSalXCxiyCHfyUXkYOKiheIa47oVfMGJNn9XTr3vFDch/47D72yvRnu2aydpkPbJ/BSXc2STl/.",
+    "8tGQd7hLYUAsSalXCxiyCHfyUXkYOKiheIa47oVfMGJNn9XTr3vFDch/47D72yvRnu2aydpkPbJ/BSXc2STl/.",
     "sha256": "$5$rounds=1000$aerlIACkmFArkPZS$e6hLAgT.r5EpqXL6OBkaF7TELyUILEvvYAzb0OEYGD8",
     "md5": "$1$lUE.0jdf$d/nKJ5h9pLAsxLNevcYAk/",
     "bcrypt": "$2y$04$Oou6MOHp.GuS/MJ1ngUUFeV5qa7P8AYvMGUpNmS33BBL39NPDsZ6a",

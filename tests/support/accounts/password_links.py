@@ -49,8 +49,9 @@ class Site(World):
         self.operations = [*single.operations(), *BulkInvitationsApi(self.machine, self, single).operations()]
         self.api = Client(self.operations)
         self.sign_ins = SignIns(self.state, self, self.logins)
-        self.links = PasswordLinks(self.machine, self, self.logins, self.sign_ins, self.vault, "id-n1",
-                                   SheetApi(self.machine, self, list).of)
+        self.links = PasswordLinks(
+            self.machine, self, self.logins, self.sign_ins, self.vault, "id-n1", SheetApi(self.machine, self, list).of
+        )
         self._routes = Routes(self.sign_ins, self.links)
 
     async def ask(self, message: Any) -> Any:
@@ -75,7 +76,7 @@ class Site(World):
     def waiting(self) -> list[Message]:
         """The queued messages, oldest first."""
         numbers = self.machine._db.execute("SELECT id FROM events ORDER BY id").fetchall()
-        return [message for number, in numbers if (message := self.machine.mail.outbox.waiting(number))]
+        return [message for (number,) in numbers if (message := self.machine.mail.outbox.waiting(number))]
 
     def letter(self, message: Message) -> Letter:
         secret = message.sealed and self.vault.open(SEALED_AS, message.sealed)

@@ -14,8 +14,16 @@ POOL = {"name": "pool", "virtual_path": "/pool"}
 
 
 def user(name: str = "acme", **more: Any) -> Fields:
-    return {"id": 1, "username": name, "status": 1, "home_dir": f"/srv/{name}", "permissions": {"/": ["*"]},
-            "total_data_transfer": 0, "filters": {"hooks": {"pre_login_disabled": True}}, **more}
+    return {
+        "id": 1,
+        "username": name,
+        "status": 1,
+        "home_dir": f"/srv/{name}",
+        "permissions": {"/": ["*"]},
+        "total_data_transfer": 0,
+        "filters": {"hooks": {"pre_login_disabled": True}},
+        **more,
+    }
 
 
 def dump(folder: Path, *users: Fields, **more: Any) -> Path:

@@ -32,8 +32,17 @@ DEFAULT_POLICY = f"cn=default,{SUFFIX}"
 """No password policy applies until a test adds this one."""
 MAX_FOUND = 5
 """For all but ADMIN."""
-_OURS = ("sshPublicKey", "sAMAccountName", "userAccountControl", "accountExpires", "nsAccountLock",
-         "msDS-User-Account-Control-Computed", "lockoutTime", "accountUnlockTime", "passwordRetryCount")
+_OURS = (
+    "sshPublicKey",
+    "sAMAccountName",
+    "userAccountControl",
+    "accountExpires",
+    "nsAccountLock",
+    "msDS-User-Account-Control-Computed",
+    "lockoutTime",
+    "accountUnlockTime",
+    "passwordRetryCount",
+)
 _RELAX_RULES = ("1.3.6.1.4.1.4203.666.5.12", True, None)
 
 
@@ -65,16 +74,42 @@ class Slapd:
         own = authority.issue_cert(HOST)
         own.private_key_pem.write_to_path(folder / "key.pem")
         own.cert_chain_pems[0].write_to_path(folder / "cert.pem")
-        (folder / "slapd.conf").write_text("\n".join([
-            *(f"include {ROOT}/etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "nis")),
-            *(f"attributetype ( 1.3.6.1.4.1.32473.{number} NAME '{name}' EQUALITY caseIgnoreMatch "
-              "SYNTAX 1.3.6.1.4.1.1466.115.121.1.15 )" for number, name in enumerate(_OURS)),
-            f"modulepath {ROOT}/usr/lib/ldap", "moduleload back_mdb", "moduleload memberof", "moduleload ppolicy",
-            "allow bind_anon_dn",
-            *([f"TLSCertificateFile {folder}/cert.pem", f"TLSCertificateKeyFile {folder}/key.pem"] if tls else []),
-            "sasl-host localhost", "loglevel 0", f"sizelimit {MAX_FOUND}", "database mdb", "dbnosync",
-            f"suffix {SUFFIX}", f"rootdn {ADMIN}", f"rootpw {SECRET}", f"directory {folder}", *config,
-            "overlay memberof", "overlay ppolicy", f"ppolicy_default {DEFAULT_POLICY}", ""]))
+        (folder / "slapd.conf").write_text(
+            "\n".join(
+                [
+                    *(f"include {ROOT}/etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "nis")),
+                    *(
+                        f"attributetype ( 1.3.6.1.4.1.32473.{number} NAME '{name}' EQUALITY caseIgnoreMatch "
+                        "SYNTAX 1.3.6.1.4.1.1466.115.121.1.15 )"
+                        for number, name in enumerate(_OURS)
+                    ),
+                    f"modulepath {ROOT}/usr/lib/ldap",
+                    "moduleload back_mdb",
+                    "moduleload memberof",
+                    "moduleload ppolicy",
+                    "allow bind_anon_dn",
+                    *(
+                        [f"TLSCertificateFile {folder}/cert.pem", f"TLSCertificateKeyFile {folder}/key.pem"]
+                        if tls
+                        else []
+                    ),
+                    "sasl-host localhost",
+                    "loglevel 0",
+                    f"sizelimit {MAX_FOUND}",
+                    "database mdb",
+                    "dbnosync",
+                    f"suffix {SUFFIX}",
+                    f"rootdn {ADMIN}",
+                    f"rootpw {SECRET}",
+                    f"directory {folder}",
+                    *config,
+                    "overlay memberof",
+                    "overlay ppolicy",
+                    f"ppolicy_default {DEFAULT_POLICY}",
+                    "",
+                ]
+            )
+        )
 
     def __enter__(self) -> Slapd:
         self.start()
@@ -90,9 +125,18 @@ class Slapd:
         assert ROOT is not None
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
-                [ROOT / "usr/sbin/slapd", "-d", "none", "-f", self.folder / "slapd.conf", "-h",
-                 f"{self._urls} {self._urls.replace(HOST, OTHER_HOST)}"],
-                stderr=log, env={**os.environ, "LD_LIBRARY_PATH": ":".join(map(str, ROOT.glob("usr/lib/*-linux-*")))})
+                [
+                    ROOT / "usr/sbin/slapd",
+                    "-d",
+                    "none",
+                    "-f",
+                    self.folder / "slapd.conf",
+                    "-h",
+                    f"{self._urls} {self._urls.replace(HOST, OTHER_HOST)}",
+                ],
+                stderr=log,
+                env={**os.environ, "LD_LIBRARY_PATH": ":".join(map(str, ROOT.glob("usr/lib/*-linux-*")))},
+            )
 
         def listens() -> bool:
             assert self.process.poll() is None, (self.folder / "log").read_text()
@@ -100,8 +144,15 @@ class Slapd:
                 return probe.connect_ex((HOST, self.port)) == 0
 
         wait_for("slapd", listens)
-        self._admin = ldap3.Connection(ldap3.Server(self.ldap, get_info=ldap3.NONE), ADMIN, SECRET, auto_bind=True,
-                                       raise_exceptions=True, check_names=False, auto_referrals=False)
+        self._admin = ldap3.Connection(
+            ldap3.Server(self.ldap, get_info=ldap3.NONE),
+            ADMIN,
+            SECRET,
+            auto_bind=True,
+            raise_exceptions=True,
+            check_names=False,
+            auto_referrals=False,
+        )
 
     def stop(self) -> None:
         self._admin.unbind()
@@ -110,12 +161,33 @@ class Slapd:
 
     def fields(self, **changes: Any) -> dict[str, Any]:
         """Of a directory that searches this server."""
-        return {"servers": [self.ldaps], "ca_certificate": self.ca_file.read_text(), "base": PEOPLE, "bind_dn": ADMIN,
-                "timeout_seconds": 20, **changes}
+        return {
+            "servers": [self.ldaps],
+            "ca_certificate": self.ca_file.read_text(),
+            "base": PEOPLE,
+            "bind_dn": ADMIN,
+            "timeout_seconds": 20,
+            **changes,
+        }
 
     def add_to(self, cluster: Cluster, name: str) -> None:
-        cluster.run("directory", "add", name, "--server", self.ldaps, "--ca-file", str(self.ca_file), "--base", PEOPLE,
-                    "--bind-dn", ADMIN, "--bind-password-stdin", "--timeout", "20s", input=SECRET.encode())
+        cluster.run(
+            "directory",
+            "add",
+            name,
+            "--server",
+            self.ldaps,
+            "--ca-file",
+            str(self.ca_file),
+            "--base",
+            PEOPLE,
+            "--bind-dn",
+            ADMIN,
+            "--bind-password-stdin",
+            "--timeout",
+            "20s",
+            input=SECRET.encode(),
+        )
 
     def add(self, dn: str, kind: str, **attributes: Any) -> str:
         self._admin.add(dn, [kind, "extensibleObject"], attributes)
@@ -132,8 +204,9 @@ class Slapd:
 
     def set_operational(self, dn: str, **attributes: Any) -> None:
         """Sets attributes that only the server normally writes."""
-        self._admin.modify(dn, {name: [(ldap3.MODIFY_REPLACE, values)] for name, values in attributes.items()},
-                           controls=[_RELAX_RULES])
+        self._admin.modify(
+            dn, {name: [(ldap3.MODIFY_REPLACE, values)] for name, values in attributes.items()}, controls=[_RELAX_RULES]
+        )
 
     def policy(self, name: str, **attributes: Any) -> str:
         dn = f"cn={name},{SUFFIX}"
@@ -154,6 +227,7 @@ class Slapd:
 @contextmanager
 def slowed(port: int, delay_s: float, piece_bytes: int = 1 << 16) -> Iterator[int]:
     """A port of HOST that leads to this one, and hands on each piece of an answer late."""
+
     class Relay(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             with suppress(OSError), socket.create_connection((HOST, port)) as server:

@@ -21,8 +21,14 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 def certified(key, name: str, serial: int | None = None) -> KeyPair:
     """Adds a self-signed certificate to a key."""
     subject = x509.Name.from_rfc4514_string(f"CN={name},O=Example,C=DE")
-    builder = x509.CertificateBuilder(subject, subject, key.public_key(), serial or x509.random_serial_number(),
-                                      datetime(2020, 1, 1), datetime(2120, 1, 1))
+    builder = x509.CertificateBuilder(
+        subject,
+        subject,
+        key.public_key(),
+        serial or x509.random_serial_number(),
+        datetime(2020, 1, 1),
+        datetime(2120, 1, 1),
+    )
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     return KeyPair(builder.sign(key, hashes.SHA256()), key)
 
@@ -36,7 +42,7 @@ def key_pair(name: str) -> KeyPair:
 
 def decode(decoder: ber.Decoder, message: bytes, step: int = 1 << 30) -> bytes:
     """Feeds a message in pieces of `step` bytes, and returns its content."""
-    content = b"".join(piece for at in range(0, len(message), step) for piece in decoder.feed(message[at:at + step]))
+    content = b"".join(piece for at in range(0, len(message), step) for piece in decoder.feed(message[at : at + step]))
     decoder.finish()
     return content
 
@@ -66,7 +72,7 @@ def indefinite(tag: int, *parts: bytes) -> bytes:
 
 
 def fragments(content: bytes, size: int) -> bytes:
-    return b"".join(ber.element(ber.OCTETS, content[at:at + size]) for at in range(0, len(content), size))
+    return b"".join(ber.element(ber.OCTETS, content[at : at + size]) for at in range(0, len(content), size))
 
 
 def children(element: bytes) -> list[bytes]:

@@ -59,7 +59,7 @@ def mic_of(data: bytes, digest: str = "sha256") -> str:
 
 
 def in_steps(data: bytes, step: int) -> list[memoryview]:
-    return [memoryview(data)[start:start + step] for start in range(0, len(data), step)]
+    return [memoryview(data)[start : start + step] for start in range(0, len(data), step)]
 
 
 class Reading(NamedTuple):
@@ -73,21 +73,31 @@ def read(message: bytes, policy: Policy = LENIENT, step: int = 1 << 30, certific
     headers, body = split_entity(message)
     reader = MessageReader(headers, [key_pair("receiver")], [certificate or key_pair("sender").certificate], policy)
     pieces = [piece for data in in_steps(body, step) for piece in reader.feed(data)] + list(reader.finish())
-    return Reading(b"".join(piece.data for piece in pieces if piece.is_payload),
-                   b"".join(piece.data for piece in pieces if not piece.is_payload), reader.result)
+    return Reading(
+        b"".join(piece.data for piece in pieces if piece.is_payload),
+        b"".join(piece.data for piece in pieces if not piece.is_payload),
+        reader.result,
+    )
 
 
 def protection(sign: bool = True, encrypt: bool = True, **options: bool) -> Protection:
-    return Protection(key_pair("sender") if sign else None, "sha256", key_pair("receiver").certificate,
-                      "aes256-cbc" if encrypt else None, **options)
+    return Protection(
+        key_pair("sender") if sign else None,
+        "sha256",
+        key_pair("receiver").certificate,
+        "aes256-cbc" if encrypt else None,
+        **options,
+    )
 
 
-def write(content: bytes, how: Protection, name: str = "order.edi", address: MessageHeaders = ADDRESS,
-          step: int = 1000) -> tuple[PreparedMessage, bytes]:
+def write(
+    content: bytes, how: Protection, name: str = "order.edi", address: MessageHeaders = ADDRESS, step: int = 1000
+) -> tuple[PreparedMessage, bytes]:
     """Returns the result of the first pass, and the HTTP body."""
     writer = MessageWriter(address, name, "application/edi-x12", how)
     for data in in_steps(content, step):
         writer.measure(data)
     prepared = writer.prepare()
-    return prepared, b"".join([*(piece for data in in_steps(content, step) for piece in writer.feed(data)),
-                               *writer.finish()])
+    return prepared, b"".join(
+        [*(piece for data in in_steps(content, step) for piece in writer.feed(data)), *writer.finish()]
+    )

@@ -25,9 +25,13 @@ import urllib3
 PYAS2LIB, LIBAS2 = "pyas2lib", "libas2"
 VENV = Path(sys.prefix)
 PROGRAMS = {
-    PYAS2LIB: ([sys.executable, "-P", Path(__file__).with_name("pyas2lib_program.py")], "PYTHONPATH",
-               [VENV / "pyas2lib", VENV / "oscrypto/usr/lib/python3/dist-packages"]),
-    LIBAS2: (["node", Path(__file__).with_name("libas2_program.js")], "NODE_PATH", [VENV / "node/node_modules"])}
+    PYAS2LIB: (
+        [sys.executable, "-P", Path(__file__).with_name("pyas2lib_program.py")],
+        "PYTHONPATH",
+        [VENV / "pyas2lib", VENV / "oscrypto/usr/lib/python3/dist-packages"],
+    ),
+    LIBAS2: (["node", Path(__file__).with_name("libas2_program.js")], "NODE_PATH", [VENV / "node/node_modules"]),
+}
 
 
 @dataclass(frozen=True)
@@ -88,9 +92,26 @@ class Peer:
         self.on_message = self.received.put
         self.mdns: queue.Queue[Entity] = queue.Queue()
         self.key_file, self.certificate_file = folder / f"{port}.key", folder / f"{port}.crt"
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-days", "730", "-subj",
-                        "/CN=partner.example.com", "-keyout", self.key_file, "-out", self.certificate_file],
-                       check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "rsa:2048",
+                "-noenc",
+                "-days",
+                "730",
+                "-subj",
+                "/CN=partner.example.com",
+                "-keyout",
+                self.key_file,
+                "-out",
+                self.certificate_file,
+            ],
+            check=True,
+            capture_output=True,
+        )
 
     def build(self, name: str, content: bytes, content_type: str = "application/octet-stream") -> Entity:
         """Returns a new message."""
@@ -99,17 +120,30 @@ class Peer:
     def receive(self, message: Entity) -> Received:
         """Opens a message that must have the protections of `terms`."""
         found = self._ask("receive", headers=message.headers, body=message.body.hex())
-        return Received(message, found["name"], bytes.fromhex(found["content"]), found["error"],
-                        found["mdn"] and _entity(found["mdn"]))
+        return Received(
+            message,
+            found["name"],
+            bytes.fromhex(found["content"]),
+            found["error"],
+            found["mdn"] and _entity(found["mdn"]),
+        )
 
     def judge(self, mdn: Entity) -> str:
         """Returns "processed" if the signature and the MIC are right, or else the disposition or the problem."""
         return self._ask("judge", headers=mdn.headers, body=mdn.body.hex())
 
     def _ask(self, verb: str, **fields: object):
-        request = {"verb": verb, "id": self.id, "key": self.key_file.read_text(), "url": self.mdn_url,
-                   "certificate": self.certificate_file.read_text(), "their_id": self.their_id,
-                   "their_certificate": self.their_certificate, "terms": asdict(self.terms), **fields}
+        request = {
+            "verb": verb,
+            "id": self.id,
+            "key": self.key_file.read_text(),
+            "url": self.mdn_url,
+            "certificate": self.certificate_file.read_text(),
+            "their_id": self.their_id,
+            "their_certificate": self.their_certificate,
+            "terms": asdict(self.terms),
+            **fields,
+        }
         with self._lock:
             print(json.dumps(request), file=self._process.stdin, flush=True)
             answer = self._process.stdout.readline()
@@ -155,8 +189,10 @@ def running_peer(implementation: str, folder: Path, as2_id: str = "PARTNER") -> 
     if not all(path.exists() for path in (libraries[0] / implementation, *libraries)):
         pytest.skip(f"{implementation} is missing; run ./scripts/setup test-all")
     environment = os.environ | {variable: os.pathsep.join(map(str, libraries))}
-    with (subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                           text=True) as process, _Server(("127.0.0.1", 0), _Handler) as server):
+    with (
+        subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process,
+        _Server(("127.0.0.1", 0), _Handler) as server,
+    ):
         server.peer = Peer(process, as2_id, folder, server.server_port)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:

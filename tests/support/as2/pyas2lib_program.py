@@ -14,10 +14,18 @@ def parties(request):
     key = (request["key"] + request["certificate"]).encode()
     us = Organization(request["id"], sign_key=key, decrypt_key=key, mdn_url=request["url"], domain="example.com")
     them = Partner(
-        request["their_id"], verify_cert=certificate, encrypt_cert=certificate, validate_certs=False,
-        sign=bool(terms["signing"]), digest_alg=terms["signing"] or "sha256", encrypt=bool(terms["encryption"]),
-        enc_alg=CIPHERS.get(terms["encryption"]), compress=terms["compress"], mdn_mode=terms["mdn"].upper() or None,
-        mdn_digest_alg=(terms["signing"] or "sha256") if terms["signed_mdn"] else None)
+        request["their_id"],
+        verify_cert=certificate,
+        encrypt_cert=certificate,
+        validate_certs=False,
+        sign=bool(terms["signing"]),
+        digest_alg=terms["signing"] or "sha256",
+        encrypt=bool(terms["encryption"]),
+        enc_alg=CIPHERS.get(terms["encryption"]),
+        compress=terms["compress"],
+        mdn_mode=terms["mdn"].upper() or None,
+        mdn_digest_alg=(terms["signing"] or "sha256") if terms["signed_mdn"] else None,
+    )
     return us, them
 
 
@@ -41,8 +49,12 @@ def receive(request):
     message = Message()
     us, them = parties(request)
     _, (error, _), mdn = message.parse(bytes_of(request), {us.as2_name: us}.get, {them.as2_name: them}.get)
-    return {"error": repr(error) if error else "", "name": message.payload.get_filename(),
-            "content": "" if error else message.content.hex(), "mdn": mdn and entity_of(mdn)}
+    return {
+        "error": repr(error) if error else "",
+        "name": message.payload.get_filename(),
+        "content": "" if error else message.content.hex(),
+        "mdn": mdn and entity_of(mdn),
+    }
 
 
 def judge(request):

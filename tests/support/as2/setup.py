@@ -31,8 +31,22 @@ def add_partner(cluster: Cluster, name: str, as2_id: str, certificate: str | byt
     """Adds a partner with a user of the same name, as whom `cluster.sftp` can also log in."""
     data = certificate.read_bytes() if isinstance(certificate, Path) else certificate
     cluster.run("user", "add", name, "--protocols", "all", "--key", cluster.about["users"][0]["key"] + ".pub")
-    cluster.run("as2", "partner", "add", name, "--id", as2_id, "--identity", IDENTITY, "--user", name,
-                "--certificate-file", "-", *options, input=data.encode() if isinstance(data, str) else data)
+    cluster.run(
+        "as2",
+        "partner",
+        "add",
+        name,
+        "--id",
+        as2_id,
+        "--identity",
+        IDENTITY,
+        "--user",
+        name,
+        "--certificate-file",
+        "-",
+        *options,
+        input=data.encode() if isinstance(data, str) else data,
+    )
 
 
 def introduce(cluster: Cluster, name: str, peer: Peer, *options: str) -> None:

@@ -16,10 +16,13 @@ def faults(page, without=()):
         pytest.skip("axe-core is missing")
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text())
-    return page.evaluate("""async (exclude) => {
+    return page.evaluate(
+        """async (exclude) => {
       const { violations } = await axe.run({ exclude }, { resultTypes: ["violations"], preload: false });
       return violations.map(({ id, nodes }) => [location.hash, id, nodes[0].html, nodes[0].failureSummary]);
-    }""", list(without))
+    }""",
+        list(without),
+    )
 
 
 def too_wide(page):

@@ -32,14 +32,36 @@ def _ask(admin: Person, method: str, path: str, /, **body: Any) -> Any:
 
 
 def _configure(cluster: Cluster, admin: Person, partner: Any, closed_address: str, scratch: Path) -> None:
-    _ask(admin, "POST", "apply", document={
-        "folders": {FOLDER: {"quota_bytes": 50 << 30}},
-        "groups": {GROUP: {"max_sessions": 20, "grants": [{"folder": FOLDER, "rights": "all"}]}}})
-    cluster.run("user", "add", USER, "--group", GROUP, "--protocols", "all", "--links", "share,request",
-                "--names", "!*.exe", "--display-name", "Northern Logistics and Freight Forwarding Ltd",
-                "--email", "electronic.invoicing@northern-logistics.example.org",
-                "--expires", f"{datetime.now(UTC) + timedelta(days=5):%Y-%m-%d}",
-                "--password-stdin", input=_PASSWORD.encode())
+    _ask(
+        admin,
+        "POST",
+        "apply",
+        document={
+            "folders": {FOLDER: {"quota_bytes": 50 << 30}},
+            "groups": {GROUP: {"max_sessions": 20, "grants": [{"folder": FOLDER, "rights": "all"}]}},
+        },
+    )
+    cluster.run(
+        "user",
+        "add",
+        USER,
+        "--group",
+        GROUP,
+        "--protocols",
+        "all",
+        "--links",
+        "share,request",
+        "--names",
+        "!*.exe",
+        "--display-name",
+        "Northern Logistics and Freight Forwarding Ltd",
+        "--email",
+        "electronic.invoicing@northern-logistics.example.org",
+        "--expires",
+        f"{datetime.now(UTC) + timedelta(days=5):%Y-%m-%d}",
+        "--password-stdin",
+        input=_PASSWORD.encode(),
+    )
     _ask(admin, "POST", f"users/{USER}/keys", key=f"{key_line(8)} {USER}")
     _ask(admin, "PATCH", "retention", path=f"/{USER}", versions=1, trash_s=3600)
     _ask(admin, "POST", "bans", network="2001:db8:1234:5678::/64", ttl_s=3600)
@@ -48,14 +70,46 @@ def _configure(cluster: Cluster, admin: Person, partner: Any, closed_address: st
     invite(cluster, "service.desk@head-office.example.org", "manager")
     cluster.run("config", "set", "rules.allowed_hosts", f"{partner.address},{closed_address}")
     cluster.run("connection", "add", CONNECTION, *partner.arguments)
-    cluster.run("rule", "add", RULE, "--on", "upload", "--names", "REMADV_*", "--user", USER, "--attempts", "1",
-                "--do", f"webhook url=http://{closed_address}/interfaces/purchase_orders")
-    cluster.run("rule", "add", "scan_incoming_office_documents", "--on", "inspect", "--names", "*.doc", "--hold",
-                "--do", f"icap url=icap://{closed_address}/scan")
+    cluster.run(
+        "rule",
+        "add",
+        RULE,
+        "--on",
+        "upload",
+        "--names",
+        "REMADV_*",
+        "--user",
+        USER,
+        "--attempts",
+        "1",
+        "--do",
+        f"webhook url=http://{closed_address}/interfaces/purchase_orders",
+    )
+    cluster.run(
+        "rule",
+        "add",
+        "scan_incoming_office_documents",
+        "--on",
+        "inspect",
+        "--names",
+        "*.doc",
+        "--hold",
+        "--do",
+        f"icap url=icap://{closed_address}/scan",
+    )
     cluster.run("expect", "add", EXPECTATION, "--user", USER, "--names", "REMADV_*", "--collect-within", "1s")
     partner.put(f"out/{FILE}", b"x", mtime=1_700_000_000)
-    _ask(admin, "POST", "jobs", name=JOB, connection=CONNECTION, user=USER, stable_for_s=0,
-         to="/daily_account_statements", **{"from": "out"})
+    _ask(
+        admin,
+        "POST",
+        "jobs",
+        name=JOB,
+        connection=CONNECTION,
+        user=USER,
+        stable_for_s=0,
+        to="/daily_account_statements",
+        **{"from": "out"},
+    )
     _ask(admin, "POST", f"jobs/{JOB}/run")
     (scratch / TARGET).mkdir()
     _ask(admin, "POST", "backup-targets", name=TARGET, location=str(scratch / TARGET), passphrase=_PASSWORD * 2)
@@ -63,9 +117,11 @@ def _configure(cluster: Cluster, admin: Person, partner: Any, closed_address: st
 
 
 @contextmanager
-def long_names(cluster: Cluster, admin: Person, partner: Any, closed_address: str,
-               scratch: Path) -> Iterator[list[str]]:
+def long_names(
+    cluster: Cluster, admin: Person, partner: Any, closed_address: str, scratch: Path
+) -> Iterator[list[str]]:
     """Yields the places of the items' own pages, while clients are connected. Nothing listens at `closed_address`."""
+
     def first(path: str, key: str) -> Any:
         return wait_for(path, lambda: _ask(admin, "GET", path)[key])[0]["id"]
 
@@ -79,13 +135,33 @@ def long_names(cluster: Cluster, admin: Person, partner: Any, closed_address: st
         _, link = share_links.create(user, inside)
         with Session(cluster, "n1", auth=(USER, "wrong")) as refused:
             assert not refused.get(url).ok
-        named = {"user": USER, "sheet": USER, "group": GROUP, "folder": FOLDER, "rule": RULE, "rule-editor": RULE,
-                 "job": JOB, "connection": CONNECTION, "expectation": EXPECTATION, "target": TARGET, "member": "n1"}
-        numbered = {"link": link, "event": first("events?state=failed", "events"),
-                    "transfer": first("transfers?name=*.xml", "transfers"),
-                    "pending-file": first("inspections", "held")}
+        named = {
+            "user": USER,
+            "sheet": USER,
+            "group": GROUP,
+            "folder": FOLDER,
+            "rule": RULE,
+            "rule-editor": RULE,
+            "job": JOB,
+            "connection": CONNECTION,
+            "expectation": EXPECTATION,
+            "target": TARGET,
+            "member": "n1",
+        }
+        numbered = {
+            "link": link,
+            "event": first("events?state=failed", "events"),
+            "transfer": first("transfers?name=*.xml", "transfers"),
+            "pending-file": first("inspections", "held"),
+        }
         first("misses", "misses")
-        yield [*(f"{page}?name={name}" for page, name in named.items()),
-               *(f"{page}?id={number}" for page, number in numbered.items()),
-               f"files?path={DIRECTORY}", f"files?path={DIRECTORY}&view=trash", f"file?path={DIRECTORY}/{FILE}",
-               f"file?path={DIRECTORY}/{FILE}&view=versions", f"reports?user={USER}", "client-cas"]
+        yield [
+            *(f"{page}?name={name}" for page, name in named.items()),
+            *(f"{page}?id={number}" for page, number in numbered.items()),
+            f"files?path={DIRECTORY}",
+            f"files?path={DIRECTORY}&view=trash",
+            f"file?path={DIRECTORY}/{FILE}",
+            f"file?path={DIRECTORY}/{FILE}&view=versions",
+            f"reports?user={USER}",
+            "client-cas",
+        ]

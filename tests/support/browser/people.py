@@ -21,21 +21,40 @@ CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
 """The shell is the same engine without the browser's own interface, and needs a quarter less CPU time."""
 DISABLED_FEATURES = (
     # Each window would load the address bar's suggestions as two web pages, which takes over a second of CPU time.
-    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",
+    "WebUIOmniboxPopup",
+    "WebUIOmniboxAimPopup",
     "SpareRendererForSitePerProcess",  # a process that is started in advance, for a further site
     # Chromium reads only the last --disable-features, so these repeat what Playwright disables.
-    "AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync",
-    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay", "MediaRouter",
-    "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch",
-    "SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning")
+    "AimEnabled",
+    "AvoidCorsURLLoaderRestartOnRedirect",
+    "AvoidUnnecessaryBeforeUnloadCheckSync",
+    "DestroyProfileOnBrowserClose",
+    "HttpsFirstBalancedModeAutoEnable",
+    "HttpsUpgrades",
+    "LensOverlay",
+    "MediaRouter",
+    "NetworkTimeServiceQuerying",
+    "OptimizationHints",
+    "PaintHolding",
+    "PreconnectToSearch",
+    "SuppressFullscreenFromUnfocusedView",
+    "ThirdPartyStoragePartitioning",
+)
 ENABLED_FEATURES = (
     "NetworkServiceInProcess2",  # with --in-process-gpu, it saves a tenth of the browser's CPU time
     # Likewise, these repeat what Playwright enables.
-    "CDPScreenshotNewSurface", "SkipListAccountsWithoutGaiaCookies")
+    "CDPScreenshotNewSurface",
+    "SkipListAccountsWithoutGaiaCookies",
+)
 ARGUMENTS = [
-    "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
-    "--in-process-gpu", f"--enable-features={','.join(ENABLED_FEATURES)}",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    f"--disable-features={','.join(DISABLED_FEATURES)}",
+    "--in-process-gpu",
+    f"--enable-features={','.join(ENABLED_FEATURES)}",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*",
+]
 _numbers = itertools.count(2)
 PATIENCE_MS = 90_000
 
@@ -68,8 +87,12 @@ class Person:
         sent = {"x_raftmft_panel": "1", "cookie": "; ".join(map("=".join, self.cookies.items())), **headers}
         where = self.cluster.node(node)["admin"].removeprefix("http://")
         with closing(http.client.HTTPConnection(where, timeout=60, source_address=(self.address, 0))) as connection:
-            connection.request(method, path, body and json.dumps(body),
-                               {name.replace("_", "-"): value for name, value in sent.items() if value})
+            connection.request(
+                method,
+                path,
+                body and json.dumps(body),
+                {name.replace("_", "-"): value for name, value in sent.items() if value},
+            )
             yield connection.getresponse()
 
     def ask(self, *args: Any, **options: Any) -> Answer:
@@ -84,8 +107,11 @@ class Person:
         if offer.status != 200:
             return offer
         self.seed = offer.json["seed"]
-        return self.ask("PUT", "/panel/invitation",
-                        {"token": token, "password": password, "seed": self.seed, "code": code(self.seed)})
+        return self.ask(
+            "PUT",
+            "/panel/invitation",
+            {"token": token, "password": password, "seed": self.seed, "code": code(self.seed)},
+        )
 
     def enrolled(self, role: str = "admin") -> Person:
         answer = self.accept(invite(self.cluster, self.name, role))
@@ -93,8 +119,12 @@ class Person:
         return self
 
     def sign_in(self, node: str = "n1", **instead: str) -> Answer:
-        return self.ask("POST", "/panel/sign-in",
-                        {"name": self.name, "password": PASSWORD, "code": code(self.seed, 1), **instead}, node)
+        return self.ask(
+            "POST",
+            "/panel/sign-in",
+            {"name": self.name, "password": PASSWORD, "code": code(self.seed, 1), **instead},
+            node,
+        )
 
     def is_in(self) -> set[bool]:
         """What the members say."""
@@ -102,8 +132,18 @@ class Person:
 
     def sit_down(self, page: Page) -> None:
         """The browser is signed in as this person."""
-        page.context.add_cookies([{"name": name, "value": value, "url": self.cluster.node("n1")["admin"],
-                                   "httpOnly": True, "sameSite": "Strict"} for name, value in self.cookies.items()])
+        page.context.add_cookies(
+            [
+                {
+                    "name": name,
+                    "value": value,
+                    "url": self.cluster.node("n1")["admin"],
+                    "httpOnly": True,
+                    "sameSite": "Strict",
+                }
+                for name, value in self.cookies.items()
+            ]
+        )
 
 
 @contextmanager
@@ -111,6 +151,8 @@ def chromium() -> Iterator[Browser]:
     """It finds no host but this one: the panel must work offline."""
     # `ignore_https_errors` does not cover a download on a new connection.
     arguments = [*ARGUMENTS, "--ignore-certificate-errors"]
-    with (sync_playwright() as playwright,
-          playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as browser):
+    with (
+        sync_playwright() as playwright,
+        playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as browser,
+    ):
         yield browser

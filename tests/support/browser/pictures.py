@@ -17,17 +17,26 @@ CHART_S = 120
 SESSIONS = 9
 PARTNERS = {
     "folders": {"orders": {"quota_bytes": 50 << 30}, "price-lists": {}},
-    "groups": {"suppliers": {"max_sessions": 20, "upload_rate": 50 << 20, "grants": [
-        {"folder": "orders", "rights": "drop-box"}, {"folder": "price-lists", "rights": "read-only"}]}},
+    "groups": {
+        "suppliers": {
+            "max_sessions": 20,
+            "upload_rate": 50 << 20,
+            "grants": [{"folder": "orders", "rights": "drop-box"}, {"folder": "price-lists", "rights": "read-only"}],
+        }
+    },
     "users": {"acme": {"groups": ["suppliers"], "quota_bytes": 10 << 30, "networks": "192.0.2.0/24"}},
 }
 
 
 def picture_busy_cluster(page: Page, cluster: Cluster, admin: Person) -> None:
     """Takes the picture of the Cluster page while a benchmark is running and the cluster is healthy."""
+
     def charts_are_full() -> bool:
-        busy = [second for second, members in samples(admin, "n1")
-                if sum(sessions for *_, sessions in members.values()) >= SESSIONS]
+        busy = [
+            second
+            for second, members in samples(admin, "n1")
+            if sum(sessions for *_, sessions in members.values()) >= SESSIONS
+        ]
         return bool(busy) and busy[-1] - busy[0] >= CHART_S
 
     def shows_healthy() -> bool:
@@ -41,8 +50,18 @@ def picture_busy_cluster(page: Page, cluster: Cluster, admin: Person) -> None:
 
     cluster.unpin()
     visit(page, "cluster")
-    command = [*RAFTMFT, "bench", "--data-dir", cluster.node("n1")["data_dir"], "--sessions", str(SESSIONS),
-               "--sizes", "4k:60,1m:40", "--duration", f"{CHART_S + 40}s"]
+    command = [
+        *RAFTMFT,
+        "bench",
+        "--data-dir",
+        cluster.node("n1")["data_dir"],
+        "--sessions",
+        str(SESSIONS),
+        "--sizes",
+        "4k:60,1m:40",
+        "--duration",
+        f"{CHART_S + 40}s",
+    ]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL):
         wait_for("enough traffic for the charts", charts_are_full, 2 * CHART_S)
         wait_for("a picture of the healthy cluster", take_while_healthy)
@@ -64,6 +83,7 @@ def picture_transfers(page: Page) -> None:
 
 def picture_timeline(page: Page, cluster: Cluster, download: str) -> None:
     """Takes the picture of the open timeline, after the sftp command `download` has added a step to it."""
+
     def shows_download() -> bool:
         page.get_by_role("button", name="Refresh").click()
         return page.locator("[data-step=downloaded]").is_visible()

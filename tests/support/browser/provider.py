@@ -51,8 +51,16 @@ class _Handler(BaseHTTPRequestHandler):
         url = self.server.url
         if self.path == "/.well-known/openid-configuration":
             userinfo = {"userinfo_endpoint": f"{url}/me"} if self.server.userinfo else {}
-            self.answer({"issuer": url, "authorization_endpoint": f"{url}/authorize", "token_endpoint": f"{url}/token",
-                         "jwks_uri": f"{url}/keys", **userinfo, **self.server.metadata})
+            self.answer(
+                {
+                    "issuer": url,
+                    "authorization_endpoint": f"{url}/authorize",
+                    "token_endpoint": f"{url}/token",
+                    "jwks_uri": f"{url}/keys",
+                    **userinfo,
+                    **self.server.metadata,
+                }
+            )
         elif self.path == "/me" and self.headers["authorization"] == "Bearer a":
             with suppress(ConnectionError):
                 self.server.userinfo(self)
@@ -66,12 +74,26 @@ class _Handler(BaseHTTPRequestHandler):
         asked = self.server.codes.pop(form["code"], {})
         challenge = base64.urlsafe_b64encode(hashlib.sha256(form["code_verifier"].encode()).digest()).decode()[:-1]
         if (asked.get("code_challenge"), asked.get("redirect_uri"), self.headers["authorization"]) != (
-                challenge, form["redirect_uri"], f"Basic {base64.b64encode(f'{CLIENT}:{SECRET}'.encode()).decode()}"):
+            challenge,
+            form["redirect_uri"],
+            f"Basic {base64.b64encode(f'{CLIENT}:{SECRET}'.encode()).decode()}",
+        ):
             return self.answer({"error": "invalid_grant"}, 400)
-        claims = {"iss": self.server.url, "aud": CLIENT, "iat": int(time.time()), "exp": int(time.time()) + 300,
-                  "nonce": asked["nonce"], **self.server.claims}
-        self.answer({"access_token": "a", "token_type": "Bearer",
-                     "id_token": jwt.encode({"alg": "RS256", "kid": "one"}, claims, self.server.signer)})
+        claims = {
+            "iss": self.server.url,
+            "aud": CLIENT,
+            "iat": int(time.time()),
+            "exp": int(time.time()) + 300,
+            "nonce": asked["nonce"],
+            **self.server.claims,
+        }
+        self.answer(
+            {
+                "access_token": "a",
+                "token_type": "Bearer",
+                "id_token": jwt.encode({"alg": "RS256", "kid": "one"}, claims, self.server.signer),
+            }
+        )
 
     def answer(self, value, status=200, kind="text/html", **headers):
         self.send_response(status)

@@ -25,14 +25,17 @@ SHARED_TAB = pytest.mark.usefixtures("shared_tab")
 def visit(page: Page, place: str) -> None:
     """Opens a page, and waits until it has loaded its data."""
     page.goto(f"/#/{place}")
-    title = page.evaluate("async (name) => (await import('/static/bundle.js')).$modules['texts.js'].T.pages[name]",
-                          place.partition("?")[0])
+    title = page.evaluate(
+        "async (name) => (await import('/static/bundle.js')).$modules['texts.js'].T.pages[name]",
+        place.partition("?")[0],
+    )
     expect(page.locator("h1 > span")).to_have_text(title)
     expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
 def menu_pages(page: Page) -> list[str]:
     """Opens each entry of the menu, and returns the names of all pages that the entries and their tabs lead to."""
+
     def targets(selector: str) -> list[str]:
         return page.locator(selector).evaluate_all("(links) => links.map((link) => link.hash.slice(2))")
 
@@ -122,8 +125,13 @@ def picture(page: Page, name: str) -> None:
 @contextmanager
 def client(cluster: Cluster, *options: str, batch: str = "", user: str = "demo"):
     """OpenSSH's sftp, which stays connected after its batch."""
-    with subprocess.Popen(cluster.sftp_command("n1", *options, user=user), stdin=subprocess.PIPE, bufsize=0,
-                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(
+        cluster.sftp_command("n1", *options, user=user),
+        stdin=subprocess.PIPE,
+        bufsize=0,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ) as process:
         try:
             process.stdin.write(batch.encode())
             yield process

@@ -55,8 +55,10 @@ class Duplicity:
     """One full backup through each node, each into its own directory. A full backup reads nothing back."""
 
     name = "duplicity"
-    real_names = (r"n\d/duplicity-full(\.\d{8}T\d{6}Z\.(manifest|vol\d+\.difftar\.gz)"
-                  r"|-signatures\.\d{8}T\d{6}Z\.sigtar\.gz)")
+    real_names = (
+        r"n\d/duplicity-full(\.\d{8}T\d{6}Z\.(manifest|vol\d+\.difftar\.gz)"
+        r"|-signatures\.\d{8}T\d{6}Z\.sigtar\.gz)"
+    )
     missing = missing_programs("duplicity")
 
     def back_up(self, doors: list[Door], sources: list[Path], remote: str) -> None:
@@ -64,14 +66,30 @@ class Duplicity:
         for door, source in zip(doors, sources, strict=True):
             (door.folder / ".ssh").mkdir(exist_ok=True)
             shutil.copy(door.known_hosts, door.folder / ".ssh" / "known_hosts")
-            run("duplicity", "full", "--no-encryption", "--archive-dir", door.folder / "archive", source,
+            run(
+                "duplicity",
+                "full",
+                "--no-encryption",
+                "--archive-dir",
+                door.folder / "archive",
+                source,
                 f"sftp://{door.user}@{door.host}:{door.port}/{remote}/{source.name}",
-                FTP_PASSWORD=door.password, HOME=str(door.folder))
+                FTP_PASSWORD=door.password,
+                HOME=str(door.folder),
+            )
 
     def restore(self, repository: Path, sources: list[Path], target: Path) -> list[Path]:
         """Restores from a local copy of the backups. Returns the restored directory of each source."""
         target.mkdir()
         for source in sources:
-            run("duplicity", "restore", "--no-encryption", "--archive-dir", target / "archive",
-                f"file://{repository / source.name}", target / source.name, HOME=str(target))
+            run(
+                "duplicity",
+                "restore",
+                "--no-encryption",
+                "--archive-dir",
+                target / "archive",
+                f"file://{repository / source.name}",
+                target / source.name,
+                HOME=str(target),
+            )
         return [target / source.name for source in sources]

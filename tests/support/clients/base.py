@@ -35,13 +35,31 @@ class Door:
 
     def ssh_options(self) -> list[str]:
         """For OpenSSH: this key, this host key, nothing of the machine's own settings."""
-        return ["-F", "/dev/null", "-o", f"IdentityFile={self.key}", "-o", "IdentitiesOnly=yes", "-o", "BatchMode=yes",
-                "-o", f"UserKnownHostsFile={self.known_hosts}"]
+        return [
+            "-F",
+            "/dev/null",
+            "-o",
+            f"IdentityFile={self.key}",
+            "-o",
+            "IdentitiesOnly=yes",
+            "-o",
+            "BatchMode=yes",
+            "-o",
+            f"UserKnownHostsFile={self.known_hosts}",
+        ]
 
     def password_options(self) -> list[str]:
         """For OpenSSH: as above, and the password is the only way in."""
-        return ["-F", "/dev/null", "-o", "PreferredAuthentications=password", "-o", "NumberOfPasswordPrompts=1",
-                "-o", f"UserKnownHostsFile={self.known_hosts}"]
+        return [
+            "-F",
+            "/dev/null",
+            "-o",
+            "PreferredAuthentications=password",
+            "-o",
+            "NumberOfPasswordPrompts=1",
+            "-o",
+            f"UserKnownHostsFile={self.known_hosts}",
+        ]
 
     def askpass(self) -> dict[str, str]:
         """The environment in which OpenSSH gets the password without a terminal."""
@@ -89,7 +107,7 @@ class Client:
         return type(self).__name__.lower()
 
     def missing(self) -> str:
-        """"" if it is installed, else the reason for a skip."""
+        """ "" if it is installed, else the reason for a skip."""
         absent = [program for program in self.programs if shutil.which(program) is None]
         return f"{absent[0]} is missing: apt-get install {self.package}" if absent else ""
 
@@ -160,8 +178,14 @@ class Client:
 
 def run(*words: object, text: str = "", is_strict: bool = False, **environment: str) -> str:
     """A program's output. Raises AssertionError if it fails or, with `is_strict`, writes to standard error."""
-    done = subprocess.run([str(word) for word in words], input=text.encode(), capture_output=True, timeout=LIMIT_S,
-                          env={**os.environ, **OPENSSH_ALLOCATOR, **environment}, check=False)
+    done = subprocess.run(
+        [str(word) for word in words],
+        input=text.encode(),
+        capture_output=True,
+        timeout=LIMIT_S,
+        env={**os.environ, **OPENSSH_ALLOCATOR, **environment},
+        check=False,
+    )
     said = done.stdout.decode(errors="replace")
     has_failed = done.returncode != 0 or (is_strict and done.stderr)
     assert not has_failed, f"{words[0]}: {done.returncode} {said}\n{done.stderr.decode(errors='replace')}"

@@ -80,15 +80,19 @@ class Libssh2(Binding):
             file.write(data[offset:])
 
     def put(self, door: Door, local: Path, remote: str) -> None:
-        self._write(door, local.read_bytes(), remote, ssh2.sftp.LIBSSH2_FXF_CREAT | ssh2.sftp.LIBSSH2_FXF_TRUNC,
-                    lambda file: 0)
+        self._write(
+            door, local.read_bytes(), remote, ssh2.sftp.LIBSSH2_FXF_CREAT | ssh2.sftp.LIBSSH2_FXF_TRUNC, lambda file: 0
+        )
 
     def go_on_putting(self, door: Door, local: Path, remote: str) -> None:
         self._write(door, local.read_bytes(), remote, 0, lambda file: file.fstat().filesize)
 
     def go_on_getting(self, door: Door, remote: str, local: Path) -> None:
-        with (self._session(door) as sftp, sftp.open(remote, ssh2.sftp.LIBSSH2_FXF_READ, 0) as file,
-              open(local, "ab") as target):
+        with (
+            self._session(door) as sftp,
+            sftp.open(remote, ssh2.sftp.LIBSSH2_FXF_READ, 0) as file,
+            open(local, "ab") as target,
+        ):
             file.seek64(target.tell())
             for size, data in file:
                 assert size >= 0
@@ -126,7 +130,7 @@ class Libssh(Binding):
             offset = at(file)
             file.seek64(offset)
             while offset < len(data):  # a write may be a short one: no more than the server's limit
-                offset += file.write(data[offset:offset + BLOCK_BYTES])
+                offset += file.write(data[offset : offset + BLOCK_BYTES])
 
     def put(self, door: Door, local: Path, remote: str) -> None:
         self._write(door, local.read_bytes(), remote, os.O_CREAT | os.O_TRUNC, lambda file: 0)

@@ -43,9 +43,11 @@ class Session:
 
     def without_messages(self, work: Callable[[], Awaitable[T]]) -> T:
         """Repeats the work until the worker has a lease for all of it, and returns the last result."""
+
         def attempt() -> list[T]:
             before, result = self.sent(), self.do(work())
             return [result] if self.sent() == before else []
+
         return wait_for("requests without a message", attempt)[0]
 
     def open_locally(self, name: str) -> bytes:

@@ -110,7 +110,9 @@ def upload(sftp: paramiko.SFTPClient, path: str, content: bytes) -> None:
     mode = paramiko.sftp.SFTP_FLAG_WRITE | paramiko.sftp.SFTP_FLAG_CREATE | paramiko.sftp.SFTP_FLAG_TRUNC
     handle = sftp._request(paramiko.sftp.CMD_OPEN, path, mode, paramiko.SFTPAttributes())[1].get_binary()
     for offset in range(0, len(content), 1 << 17):
-        sftp._request(paramiko.sftp.CMD_WRITE, handle, paramiko.sftp.int64(offset), content[offset:offset + (1 << 17)])
+        sftp._request(
+            paramiko.sftp.CMD_WRITE, handle, paramiko.sftp.int64(offset), content[offset : offset + (1 << 17)]
+        )
     sftp._request(paramiko.sftp.CMD_CLOSE, handle)
 
 

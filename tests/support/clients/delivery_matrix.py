@@ -24,10 +24,14 @@ class Destination:
 
 
 DESTINATIONS = (
-    Destination("home"), Destination("home-empty-file", size=0),
-    Destination("drop-box", is_drop_box=True), Destination("drop-box-again", is_drop_box=True, earlier_size=SIZE),
-    Destination("existing-smaller", earlier_size=MIB // 2), Destination("existing-equal", earlier_size=SIZE),
-    Destination("existing-larger", earlier_size=SIZE + MIB // 2))
+    Destination("home"),
+    Destination("home-empty-file", size=0),
+    Destination("drop-box", is_drop_box=True),
+    Destination("drop-box-again", is_drop_box=True, earlier_size=SIZE),
+    Destination("existing-smaller", earlier_size=MIB // 2),
+    Destination("existing-equal", earlier_size=SIZE),
+    Destination("existing-larger", earlier_size=SIZE + MIB // 2),
+)
 
 
 @dataclass(frozen=True)
@@ -38,8 +42,10 @@ class Cell:
     has_proxy: bool
 
     def __str__(self) -> str:
-        return (f"{self.client.name.replace('::', ' ')} by {self.client.protocol} to {self.destination.name}, "
-                f"{'cut' if self.is_cut else 'intact'}, {'proxy' if self.has_proxy else 'direct'}")
+        return (
+            f"{self.client.name.replace('::', ' ')} by {self.client.protocol} to {self.destination.name}, "
+            f"{'cut' if self.is_cut else 'intact'}, {'proxy' if self.has_proxy else 'direct'}"
+        )
 
     @property
     def is_meaningful(self) -> bool:
@@ -50,5 +56,11 @@ class Cell:
         return self.destination.size > 0 or not self.is_cut
 
 
-CELLS = [cell for client in UPLOADERS for destination in DESTINATIONS for is_cut in (False, True)
-         for has_proxy in (False, True) if (cell := Cell(client, destination, is_cut, has_proxy)).is_meaningful]
+CELLS = [
+    cell
+    for client in UPLOADERS
+    for destination in DESTINATIONS
+    for is_cut in (False, True)
+    for has_proxy in (False, True)
+    if (cell := Cell(client, destination, is_cut, has_proxy)).is_meaningful
+]

@@ -52,7 +52,7 @@ class Twins:
             with mmap.mmap(file, length) as view:
                 given = view[start:end]
                 if kind == "map":
-                    view[start:end] = data[:end - start]
+                    view[start:end] = data[: end - start]
                     view.flush()
         elif kind == "reopen":
             os.close(file)

@@ -32,8 +32,20 @@ def relay(cluster: Cluster, node: str, to: str) -> None:
 
 
 def curl_command(cluster: Cluster, node: str, path: str, *options: str | Path) -> list[str]:
-    return ["curl", "-q", "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", cluster.ca,
-            "--user", ":".join(demo_login(cluster)), *map(str, options), f"ftp://{HOST}:{cluster.ftp_port(node)}{path}"]
+    return [
+        "curl",
+        "-q",
+        "-sS",
+        "--noproxy",
+        "*",
+        "--ssl-reqd",
+        "--cacert",
+        cluster.ca,
+        "--user",
+        ":".join(demo_login(cluster)),
+        *map(str, options),
+        f"ftp://{HOST}:{cluster.ftp_port(node)}{path}",
+    ]
 
 
 def curl(cluster: Cluster, node: str, path: str, *options: str | Path) -> bytes:
@@ -45,16 +57,38 @@ def lftp(cluster: Cluster, node: str, folder: Path, script: str) -> bytes:
     user, password = demo_login(cluster)
     settings = f"set ssl:ca-file {cluster.ca}; set ftp:ssl-force yes; set net:max-retries 1; set cmd:fail-exit yes"
     login = f"open --env-password -u {user} ftp://{HOST}:{cluster.ftp_port(node)}"
-    return _run(["lftp", "--norc", "-c", f"{settings}; {login}; lcd {folder}; {script}"],
-                HOME=str(folder), LFTP_PASSWORD=password)
+    return _run(
+        ["lftp", "--norc", "-c", f"{settings}; {login}; lcd {folder}; {script}"],
+        HOME=str(folder),
+        LFTP_PASSWORD=password,
+    )
 
 
 def rclone(cluster: Cluster, node: str, *words: str | Path) -> bytes:
     """The remote is ":ftp:"."""
     user, password = demo_login(cluster)
-    return _run(["rclone", "--config", os.devnull, "--retries", "1", "--low-level-retries", "1",
-                 "--ftp-host", HOST, "--ftp-port", str(cluster.ftp_port(node)), "--ftp-explicit-tls",
-                 "--ftp-user", user, "--ftp-pass", _obscured(password), *map(str, words)], SSL_CERT_FILE=cluster.ca)
+    return _run(
+        [
+            "rclone",
+            "--config",
+            os.devnull,
+            "--retries",
+            "1",
+            "--low-level-retries",
+            "1",
+            "--ftp-host",
+            HOST,
+            "--ftp-port",
+            str(cluster.ftp_port(node)),
+            "--ftp-explicit-tls",
+            "--ftp-user",
+            user,
+            "--ftp-pass",
+            _obscured(password),
+            *map(str, words),
+        ],
+        SSL_CERT_FILE=cluster.ca,
+    )
 
 
 @cache
@@ -63,7 +97,12 @@ def _obscured(password: str) -> str:
 
 
 def _run(command: list[str], **variables: str) -> bytes:
-    done = subprocess.run(command, capture_output=True, timeout=TIMEOUT_S, stdin=subprocess.DEVNULL,
-                          env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", **variables})
+    done = subprocess.run(
+        command,
+        capture_output=True,
+        timeout=TIMEOUT_S,
+        stdin=subprocess.DEVNULL,
+        env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", **variables},
+    )
     assert done.returncode == 0, done.stderr.decode(errors="replace")
     return done.stdout

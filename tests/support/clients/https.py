@@ -37,17 +37,35 @@ class Session(requests.Session):
         return super().request(method, self.url + url if url.startswith("/") else url, **options)
 
 
-def curl_command(cluster: Cluster, path: str, *options: str, node: str | None = None,
-                 auth: tuple[str, str] | bool | None = True) -> list[str]:
+def curl_command(
+    cluster: Cluster, path: str, *options: str, node: str | None = None, auth: tuple[str, str] | bool | None = True
+) -> list[str]:
     """The command line of curl for a path on a node. `auth` is as for Session."""
     login = demo_login(cluster) if auth is True else auth
-    return ["curl", "-q", "--silent", "--show-error", "--noproxy", "*", "--cacert", cluster.ca,
-            *(("--user", ":".join(login)) if login else ()), *options, cluster.https_url(node) + path]
+    return [
+        "curl",
+        "-q",
+        "--silent",
+        "--show-error",
+        "--noproxy",
+        "*",
+        "--cacert",
+        cluster.ca,
+        *(("--user", ":".join(login)) if login else ()),
+        *options,
+        cluster.https_url(node) + path,
+    ]
 
 
-def curl(cluster: Cluster, path: str, *options: str, node: str | None = None,
-         auth: tuple[str, str] | bool | None = True, check: bool = True,
-         input: bytes | None = None) -> subprocess.CompletedProcess[bytes]:
+def curl(
+    cluster: Cluster,
+    path: str,
+    *options: str,
+    node: str | None = None,
+    auth: tuple[str, str] | bool | None = True,
+    check: bool = True,
+    input: bytes | None = None,
+) -> subprocess.CompletedProcess[bytes]:
     """Runs curl. If `check` is set, any failure fails the test, including a status of 400 or above."""
     command = curl_command(cluster, path, *(("--fail-with-body",) if check else ()), *options, node=node, auth=auth)
     done = subprocess.run(command, input=input, capture_output=True, timeout=TIMEOUT_S)
@@ -68,6 +86,8 @@ def rsa_certificate(cluster: Cluster, node: str, ca: str | None = None) -> bytes
     url, context = urlsplit(cluster.https_url(node)), ssl.create_default_context(cafile=ca or cluster.ca)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers("ECDHE+aRSA+AESGCM")
-    with (socket.create_connection((url.hostname, url.port), TIMEOUT_S) as plain,
-          context.wrap_socket(plain, server_hostname=url.hostname) as connection):
+    with (
+        socket.create_connection((url.hostname, url.port), TIMEOUT_S) as plain,
+        context.wrap_socket(plain, server_hostname=url.hostname) as connection,
+    ):
         return connection.getpeercert(binary_form=True)

@@ -38,8 +38,15 @@ def fuzz(cluster: Cluster) -> Counter[int]:
         for found in schema.get_all_operations():
             operation, before = found.ok(), statuses.total()
             for mode in MODES:
-                @settings(max_examples=EXAMPLES, derandomize=not tiers.IN_SOAK, deadline=None, database=None,
-                          suppress_health_check=list(HealthCheck), phases=[Phase.generate])
+
+                @settings(
+                    max_examples=EXAMPLES,
+                    derandomize=not tiers.IN_SOAK,
+                    deadline=None,
+                    database=None,
+                    suppress_health_check=list(HealthCheck),
+                    phases=[Phase.generate],
+                )
                 @given(operation.as_strategy(generation_mode=mode))
                 def ask(case: Any) -> None:
                     response = case.call(cluster.https_url(), session, auth=demo_login(cluster), verify=cluster.ca)

@@ -37,9 +37,18 @@ class Library(Client):
     def do(self, door: Door, *lines: tuple[object, ...], by_password: bool = False) -> list[str]:
         """Each line is a verb and its arguments; gives what was printed."""
         proof = {"PASSWORD": door.password} if by_password else {"KEY": str(door.key_of(self.proof))}
-        said = self.run([*self.words()], "".join("\t".join(map(str, line)) + "\n" for line in lines), LC_ALL="C.UTF-8",
-                        HOST=door.host, PORT=str(door.port), NAME=door.user, KNOWN_HOSTS=str(door.known_hosts),
-                        LIBRARY=self.library, HOME=str(door.folder), **proof)
+        said = self.run(
+            [*self.words()],
+            "".join("\t".join(map(str, line)) + "\n" for line in lines),
+            LC_ALL="C.UTF-8",
+            HOST=door.host,
+            PORT=str(door.port),
+            NAME=door.user,
+            KNOWN_HOSTS=str(door.known_hosts),
+            LIBRARY=self.library,
+            HOME=str(door.folder),
+            **proof,
+        )
         return said.splitlines()
 
     def words(self) -> tuple[str, ...]:
@@ -100,8 +109,16 @@ class Jsch(Library):
 @functools.cache
 def _compiled() -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory()
-    run("javac", *(f"-J{option}" for option in SHORT_RUN), "-proc:none", "-cp", JSCH, "-d", folder.name,
-        VERBS / "JschClient.java")
+    run(
+        "javac",
+        *(f"-J{option}" for option in SHORT_RUN),
+        "-proc:none",
+        "-cp",
+        JSCH,
+        "-d",
+        folder.name,
+        VERBS / "JschClient.java",
+    )
     return folder
 
 
@@ -171,8 +188,9 @@ class Paramiko3(Library):
 
     def run(self, words: list[str], text: str = "", **environment: str) -> str:
         """With the version that is meant."""
-        return super().run(words, text, PYTHONPATH=str(self.installed), PYTHONWARNINGS="ignore", SSH_AUTH_SOCK="",
-                           **environment)
+        return super().run(
+            words, text, PYTHONPATH=str(self.installed), PYTHONWARNINGS="ignore", SSH_AUTH_SOCK="", **environment
+        )
 
 
 class Paramiko4(Paramiko3):

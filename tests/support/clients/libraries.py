@@ -22,8 +22,15 @@ class Paramiko(Client):
     def _session(self, door: Door, **login: Any) -> Iterator[paramiko.SFTPClient]:
         client = paramiko.SSHClient()
         client.load_host_keys(str(door.known_hosts))
-        client.connect(door.host, door.port, door.user, allow_agent=False, look_for_keys=False, timeout=LIMIT_S,
-                       **(login or {"key_filename": str(door.key)}))
+        client.connect(
+            door.host,
+            door.port,
+            door.user,
+            allow_agent=False,
+            look_for_keys=False,
+            timeout=LIMIT_S,
+            **(login or {"key_filename": str(door.key)}),
+        )
         try:
             with client.open_sftp() as sftp:
                 yield sftp
@@ -61,7 +68,7 @@ class Paramiko(Client):
     def go_on_putting(self, door: Door, local: Path, remote: str) -> None:
         with self._session(door) as sftp, sftp.open(remote, "ab") as file:
             file.set_pipelined(True)
-            file.write(local.read_bytes()[sftp.stat(remote).st_size:])
+            file.write(local.read_bytes()[sftp.stat(remote).st_size :])
 
     def go_on_getting(self, door: Door, remote: str, local: Path) -> None:
         with self._session(door) as sftp, sftp.open(remote, "rb") as file, open(local, "ab") as target:
@@ -78,8 +85,15 @@ class Fsspec(Client):
 
     @contextmanager
     def _files(self, door: Door, **login: Any) -> Iterator[SFTPFileSystem]:
-        files = SFTPFileSystem(door.host, port=door.port, username=door.user, allow_agent=False, look_for_keys=False,
-                               skip_instance_cache=True, **(login or {"key_filename": str(door.key)}))
+        files = SFTPFileSystem(
+            door.host,
+            port=door.port,
+            username=door.user,
+            allow_agent=False,
+            look_for_keys=False,
+            skip_instance_cache=True,
+            **(login or {"key_filename": str(door.key)}),
+        )
         try:
             yield files
         finally:
@@ -134,7 +148,7 @@ class Fsspec(Client):
 
     def go_on_putting(self, door: Door, local: Path, remote: str) -> None:
         with self._files(door) as files, files.open(remote, "ab") as file:
-            file.write(local.read_bytes()[files.info(remote)["size"]:])
+            file.write(local.read_bytes()[files.info(remote)["size"] :])
 
     def go_on_getting(self, door: Door, remote: str, local: Path) -> None:
         with self._files(door) as files, files.open(remote, "rb") as file, open(local, "ab") as target:
@@ -153,11 +167,20 @@ class Asyncssh(Client):
 
     def _do(self, door: Door, work: Callable[[asyncssh.SFTPClient], Awaitable[Any]], **login: Any) -> Any:
         async def session() -> Any:
-            async with (asyncssh.connect(door.host, door.port, username=door.user, known_hosts=str(door.known_hosts),
-                                         config=None, agent_path=None,
-                                         **(login or {"client_keys": [str(door.key)]})) as connection,
-                        connection.start_sftp_client() as sftp):
+            async with (
+                asyncssh.connect(
+                    door.host,
+                    door.port,
+                    username=door.user,
+                    known_hosts=str(door.known_hosts),
+                    config=None,
+                    agent_path=None,
+                    **(login or {"client_keys": [str(door.key)]}),
+                ) as connection,
+                connection.start_sftp_client() as sftp,
+            ):
                 return await asyncio.wait_for(work(sftp), LIMIT_S)
+
         return asyncio.run(session())
 
     def put(self, door: Door, local: Path, remote: str) -> None:
@@ -179,6 +202,7 @@ class Asyncssh(Client):
         async def remove(sftp: asyncssh.SFTPClient) -> None:
             for path in await sftp.glob(f"{folder}/{pattern}"):
                 await sftp.remove(path)
+
         self._do(door, remove)
 
     def go_on_putting(self, door: Door, local: Path, remote: str) -> None:
@@ -186,6 +210,7 @@ class Asyncssh(Client):
             async with sftp.open(remote, "r+b") as file:
                 offset = (await file.stat()).size or 0
                 await file.write(local.read_bytes()[offset:], offset)
+
         self._do(door, go_on)
 
     def go_on_getting(self, door: Door, remote: str, local: Path) -> None:
@@ -193,6 +218,7 @@ class Asyncssh(Client):
             with open(local, "ab") as target:
                 async with sftp.open(remote, "rb") as file:
                     target.write(await file.read(-1, target.tell()))
+
         self._do(door, go_on)
 
     def names(self, door: Door, remote: str) -> set[str]:

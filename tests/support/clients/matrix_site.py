@@ -40,16 +40,22 @@ class MatrixSite:
         for address in addresses:
             self._free_addresses.put(address)
         authority = trustme.CA()
-        issued = authority.issue_cert("127.0.0.1", "files.example", *addresses,
-                                      *(host for host, _ in self.proxies.values()))
+        issued = authority.issue_cert(
+            "127.0.0.1", "files.example", *addresses, *(host for host, _ in self.proxies.values())
+        )
         authority.cert_pem.write_to_path(self.folder / "ca.crt")
         issued.cert_chain_pems[0].write_to_path(self.folder / "server.crt")
         issued.private_key_and_cert_chain_pem.write_to_path(certificate := str(self.folder / "server.pem"))
         self.advertised = ", ".join(["auto", *(f"{address}/32={address}" for address in addresses)])
         self._passive_ports = [port for ports in passive_ports for port in ports]
         for number in (1, 2, 3):
-            add_settings(self.cluster, f"n{number}", ftp_advertise=self.advertised, https_certificate=certificate,
-                         admin_certificate=certificate)
+            add_settings(
+                self.cluster,
+                f"n{number}",
+                ftp_advertise=self.advertised,
+                https_certificate=certificate,
+                admin_certificate=certificate,
+            )
         for number, ports in enumerate(passive_ports, 1):
             add_settings(self.cluster, f"n{number}", ftp_passive_ports=f"{ports[0]}-{ports[-1]}")
         self.cluster.start()
@@ -67,8 +73,9 @@ class MatrixSite:
         return "127.0.0.1", [int(node[key].rpartition(":")[2]) for node in self.cluster.about["nodes"]]
 
     @contextmanager
-    def failing_network(self, sender: Uploader, has_proxy: bool = False,
-                        also: str = "") -> Iterator[tuple[str, FailingNetwork]]:
+    def failing_network(
+        self, sender: Uploader, has_proxy: bool = False, also: str = ""
+    ) -> Iterator[tuple[str, FailingNetwork]]:
         """A network in front of the sender's entrances and of those of the protocol `also`, and its address."""
         host, ports = self.entrances(sender.protocol, has_proxy)
         if also:
@@ -83,5 +90,9 @@ class MatrixSite:
             self._free_addresses.put(address)
 
     def wait_for_logout(self, user: str) -> None:
-        wait_for("the end of the sessions", lambda: all(  # those of HTTPS outlive their connections
-            session["protocol"] == "https" for session in api(self.cluster, "sessions", user=user)["sessions"]))
+        wait_for(
+            "the end of the sessions",
+            lambda: all(  # those of HTTPS outlive their connections
+                session["protocol"] == "https" for session in api(self.cluster, "sessions", user=user)["sessions"]
+            ),
+        )

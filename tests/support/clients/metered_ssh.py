@@ -20,8 +20,19 @@ from pathlib import Path
 
 HOLD, RUN = 0, 1
 WHEN_CLOSED = 1 << 62
-_FIELDS = ("gate", "victim", "kill_at", "delay_ns", "is_held", "first", "sent_to", "acked_to", "is_closing",
-           "killed_ns", "acks")
+_FIELDS = (
+    "gate",
+    "victim",
+    "kill_at",
+    "delay_ns",
+    "is_held",
+    "first",
+    "sent_to",
+    "acked_to",
+    "is_closing",
+    "killed_ns",
+    "acks",
+)
 _MAX_ACKS = 1 << 14
 _ACK_STEP_NS = 5_000_000
 _CLOSE, _WRITE, _STATUS = 4, 6, 101

@@ -22,8 +22,17 @@ NO_CACHE = ("-o", "dir_cache=no", "-o", "attr_timeout=0", "-o", "entry_timeout=0
 def mounted(door: Door, remote: str, point: Path, *options: str) -> Iterator[Path]:
     """The remote directory at `point`, through that node."""
     point.mkdir()
-    run("sshfs", f"{door.user}@{door.host}:{remote}", point, "-p", door.port, *door.ssh_options(), "-o", "idmap=user",
-        *options)
+    run(
+        "sshfs",
+        f"{door.user}@{door.host}:{remote}",
+        point,
+        "-p",
+        door.port,
+        *door.ssh_options(),
+        "-o",
+        "idmap=user",
+        *options,
+    )
     try:
         yield point
     finally:
@@ -32,5 +41,17 @@ def mounted(door: Door, remote: str, point: Path, *options: str) -> Iterator[Pat
 
 def git(folder: Path, *words: object) -> str:
     """git, with nothing of the machine's own settings."""
-    return run("git", "-C", folder, "-c", "user.name=Ann", "-c", "user.email=ann@example.org", "-c",
-               "safe.directory=*", *words, GIT_CONFIG_NOSYSTEM="1", HOME=str(folder.parent))
+    return run(
+        "git",
+        "-C",
+        folder,
+        "-c",
+        "user.name=Ann",
+        "-c",
+        "user.email=ann@example.org",
+        "-c",
+        "safe.directory=*",
+        *words,
+        GIT_CONFIG_NOSYSTEM="1",
+        HOME=str(folder.parent),
+    )

@@ -31,8 +31,9 @@ class FailingNetwork:
     Up to `ignored_bytes` of its first connection do not count.
     """
 
-    def __init__(self, address: str, server: str, ports: Iterable[int], cut_after_bytes: int,
-                 ignored_bytes: int) -> None:
+    def __init__(
+        self, address: str, server: str, ports: Iterable[int], cut_after_bytes: int, ignored_bytes: int
+    ) -> None:
         self._ignored_bytes = ignored_bytes
         self._address, self._server, self._ports, self._cut_after_bytes = address, server, ports, cut_after_bytes
         self._connections: list[asyncio.StreamWriter] = []
@@ -75,8 +76,9 @@ class FailingNetwork:
             return
         self._connections.append(server)
         server.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
-        await asyncio.gather(self._pump(from_client, server, ignored_bytes),
-                             self._pump(from_server, client, sys.maxsize))
+        await asyncio.gather(
+            self._pump(from_client, server, ignored_bytes), self._pump(from_server, client, sys.maxsize)
+        )
         client.close()
         server.close()
 
@@ -118,8 +120,10 @@ def nginx(cluster: Cluster, address: str, certificate: Path) -> Iterator[None]:
     temporary = " ".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     folder = cluster.folder / "nginx"
     folder.mkdir()
-    (folder / "nginx.conf").write_text("daemon off; master_process off; pid nginx.pid; events {}\n"
-                                       f"http {{ access_log off; proxy_bind {address}; {temporary}\n{site}\n}}")
+    (folder / "nginx.conf").write_text(
+        "daemon off; master_process off; pid nginx.pid; events {}\n"
+        f"http {{ access_log off; proxy_bind {address}; {temporary}\n{site}\n}}"
+    )
     with subprocess.Popen([NGINX, "-p", folder, "-e", "error.log", "-c", "nginx.conf"]) as process:
         try:
             wait_for("nginx", lambda: is_listening(address, NGINX_PORT))

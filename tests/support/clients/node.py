@@ -27,10 +27,18 @@ class Node(Client):
         return super().missing()
 
     def _do(self, door: Door, verb: str, password: str = "", **of_verb: object) -> Any:
-        login = {"host": door.host, "port": door.port, "username": door.user,
-                 **({"password": password} if password else {"privateKey": door.key.read_text()})}
-        asked = {"verb": verb, "login": login, "fingerprint": door.fingerprint,
-                 **{key: str(value) for key, value in of_verb.items()}}
+        login = {
+            "host": door.host,
+            "port": door.port,
+            "username": door.user,
+            **({"password": password} if password else {"privateKey": door.key.read_text()}),
+        }
+        asked = {
+            "verb": verb,
+            "login": login,
+            "fingerprint": door.fingerprint,
+            **{key: str(value) for key, value in of_verb.items()},
+        }
         return json.loads(self.run(["node", str(PROGRAM)], json.dumps(asked), NODE_PATH=str(PACKAGES)))
 
     def put(self, door: Door, local: Path, remote: str) -> None:

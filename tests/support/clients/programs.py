@@ -16,13 +16,29 @@ class Sftp(Client):
     programs, package, keeps_times, keeps_modes = ("sftp",), "openssh-client", True, True
 
     def _batch(self, door: Door, *lines: str) -> str:
-        return self.run(["sftp", "-q", "-b", "-", "-P", str(door.port), *door.ssh_options(),
-                         f"{door.user}@{door.host}"], "".join(f"{line}\n" for line in lines))
+        return self.run(
+            ["sftp", "-q", "-b", "-", "-P", str(door.port), *door.ssh_options(), f"{door.user}@{door.host}"],
+            "".join(f"{line}\n" for line in lines),
+        )
 
     def login(self, door: Door) -> None:
         # The first value counts: -b would set BatchMode, which never asks.
-        self.run(["sftp", "-q", "-o", "BatchMode=no", "-b", "-", "-P", str(door.port), *door.password_options(),
-                  f"{door.user}@{door.host}"], "ls\n", **door.askpass())
+        self.run(
+            [
+                "sftp",
+                "-q",
+                "-o",
+                "BatchMode=no",
+                "-b",
+                "-",
+                "-P",
+                str(door.port),
+                *door.password_options(),
+                f"{door.user}@{door.host}",
+            ],
+            "ls\n",
+            **door.askpass(),
+        )
 
     def put(self, door: Door, local: Path, remote: str) -> None:
         self._batch(door, f"put -p {quoted(local)} {quoted(remote)}")
@@ -78,10 +94,11 @@ class Dropbear(Sftp):
 
     def _below_sftp(self, door: Door, options: str, *lines: str, **environment: str) -> str:
         program = door.folder / f"dropbear-{door.port}"
-        program.write_text(f'#!/bin/sh\nexec dbclient -y -y {options} -p {door.port} -s {door.user}@{door.host} sftp\n')
+        program.write_text(f"#!/bin/sh\nexec dbclient -y -y {options} -p {door.port} -s {door.user}@{door.host} sftp\n")
         program.chmod(0o700)
-        return self.run(["sftp", "-q", "-b", "-", "-D", str(program)], "".join(f"{line}\n" for line in lines),
-                        **environment)
+        return self.run(
+            ["sftp", "-q", "-b", "-", "-D", str(program)], "".join(f"{line}\n" for line in lines), **environment
+        )
 
     def login(self, door: Door) -> None:
         self._below_sftp(door, "", "ls", DROPBEAR_PASSWORD=door.password, HOME=str(door.folder))
@@ -97,15 +114,27 @@ class Scp(Client):
         return f"{door.user}@{door.host}:{path}{pattern}"
 
     def _copy(self, door: Door, source: str, target: str, *options: str) -> None:
-        self.run(["scp", *self.protocol, "-q", "-p", "-P", str(door.port), *door.ssh_options(), *options,
-                  source, target])
+        self.run(
+            ["scp", *self.protocol, "-q", "-p", "-P", str(door.port), *door.ssh_options(), *options, source, target]
+        )
 
     def get_matching(self, door: Door, folder: str, pattern: str, local: Path) -> None:
         self._copy(door, self._at(door, f"{folder}/", pattern), str(local))
 
     def login(self, door: Door) -> None:
-        self.run(["scp", *self.protocol, "-q", "-P", str(door.port), *door.password_options(), str(door.known_hosts),
-                  f"{door.user}@{door.host}:scp-logged-in"], **door.askpass())
+        self.run(
+            [
+                "scp",
+                *self.protocol,
+                "-q",
+                "-P",
+                str(door.port),
+                *door.password_options(),
+                str(door.known_hosts),
+                f"{door.user}@{door.host}:scp-logged-in",
+            ],
+            **door.askpass(),
+        )
 
     def put(self, door: Door, local: Path, remote: str) -> None:
         self._copy(door, str(local), self._at(door, remote))
@@ -143,8 +172,11 @@ class Lftp(Client):
     def _open(self, door: Door, options: list[str], password: str, *commands: str) -> str:
         settings = f'set sftp:connect-program "{" ".join(["ssh", "-a", "-x", *options])}"; set net:max-retries 1'
         where = f"sftp://{door.user}:{quote(password)}@{door.host}:{door.port}"
-        return self.run(["lftp"], f"{settings}; set cmd:fail-exit yes; open {where} && " + " && ".join(commands),
-                        HOME=str(door.folder))
+        return self.run(
+            ["lftp"],
+            f"{settings}; set cmd:fail-exit yes; open {where} && " + " && ".join(commands),
+            HOME=str(door.folder),
+        )
 
     def login(self, door: Door) -> None:
         self._open(door, door.password_options(), door.password, "ls")
@@ -169,7 +201,9 @@ class Lftp(Client):
 
     def names(self, door: Door, remote: str) -> set[str]:
         return {line.rstrip("/") for line in self._do(door, f"cd {quoted(remote)}", "cls -1 -a").splitlines()} - {
-            ".", ".."}
+            ".",
+            "..",
+        }
 
     def make(self, door: Door, remote: str) -> None:
         self._do(door, f"mkdir {quoted(remote)}")
@@ -196,16 +230,23 @@ class Rclone(Client):
     programs, package, keeps_times = ("rclone",), "rclone", True
 
     def _do(self, door: Door, *words: str, **proof: str) -> str:
-        return self.run(["rclone", "--retries", "1", "--low-level-retries", "1", *words],
-                        **self.settings(door, **proof))
+        return self.run(
+            ["rclone", "--retries", "1", "--low-level-retries", "1", *words], **self.settings(door, **proof)
+        )
 
     @staticmethod
     def settings(door: Door, **proof: str) -> dict[str, str]:
         """The environment in which r: is that door; by key if nothing else is said."""
-        return {"RCLONE_CONFIG": "/dev/null", "HOME": str(door.folder), "RCLONE_CONFIG_R_TYPE": "sftp",
-                "RCLONE_CONFIG_R_HOST": door.host, "RCLONE_CONFIG_R_PORT": str(door.port),
-                "RCLONE_CONFIG_R_USER": door.user, "RCLONE_CONFIG_R_KNOWN_HOSTS_FILE": str(door.known_hosts),
-                **(proof or {"RCLONE_CONFIG_R_KEY_FILE": str(door.key)})}
+        return {
+            "RCLONE_CONFIG": "/dev/null",
+            "HOME": str(door.folder),
+            "RCLONE_CONFIG_R_TYPE": "sftp",
+            "RCLONE_CONFIG_R_HOST": door.host,
+            "RCLONE_CONFIG_R_PORT": str(door.port),
+            "RCLONE_CONFIG_R_USER": door.user,
+            "RCLONE_CONFIG_R_KNOWN_HOSTS_FILE": str(door.known_hosts),
+            **(proof or {"RCLONE_CONFIG_R_KEY_FILE": str(door.key)}),
+        }
 
     def login(self, door: Door) -> None:
         hidden = self.run(["rclone", "obscure", "-"], door.password).strip()
@@ -252,8 +293,14 @@ class Curl(Client):
     programs, package = ("curl",), "curl"
 
     def _do(self, door: Door, path: str, *lines: str) -> str:
-        settings = [f'user = "{door.user}:{door.password}"', f'hostpubsha256 = "{door.ecdsa_fingerprint}"', "silent",
-                    "show-error", "fail", f"url = {quoted(f'sftp://{door.host}:{door.port}{quote(path)}')}"]
+        settings = [
+            f'user = "{door.user}:{door.password}"',
+            f'hostpubsha256 = "{door.ecdsa_fingerprint}"',
+            "silent",
+            "show-error",
+            "fail",
+            f"url = {quoted(f'sftp://{door.host}:{door.port}{quote(path)}')}",
+        ]
         return self.run(["curl", "--config", "-"], "".join(f"{line}\n" for line in [*settings, *lines]))
 
     def put(self, door: Door, local: Path, remote: str) -> None:

@@ -15,8 +15,15 @@ class Putty(Client):
     package = "putty-tools"
 
     def _options(self, door: Door) -> list[str]:
-        return ["-batch", "-P", str(door.port), "-hostkey", f"SHA256:{door.fingerprint.rstrip('=')}",
-                "-pwfile", str(self._password_file(door))]
+        return [
+            "-batch",
+            "-P",
+            str(door.port),
+            "-hostkey",
+            f"SHA256:{door.fingerprint.rstrip('=')}",
+            "-pwfile",
+            str(self._password_file(door)),
+        ]
 
     @staticmethod
     def _password_file(door: Door) -> Path:
@@ -33,8 +40,9 @@ class Psftp(Putty):
     def _batch(self, door: Door, *lines: str) -> str:
         file = door.folder / "putty-batch"
         file.write_text("".join(f"{line}\n" for line in lines))
-        return self.run(["psftp", *self._options(door), "-b", str(file), f"{door.user}@{door.host}"],
-                        HOME=str(door.folder))
+        return self.run(
+            ["psftp", *self._options(door), "-b", str(file), f"{door.user}@{door.host}"], HOME=str(door.folder)
+        )
 
     def put(self, door: Door, local: Path, remote: str) -> None:
         self._batch(door, f"put {_doubled(local)} {_doubled(remote)}")
@@ -57,7 +65,9 @@ class Psftp(Putty):
     def names(self, door: Door, remote: str) -> set[str]:
         lines = self._batch(door, f"ls {_doubled(remote)}").splitlines()
         return {line.split(None, 8)[8] for line in lines if line[:1] in "-dl" and len(line.split(None, 8)) > 8} - {
-            ".", ".."}
+            ".",
+            "..",
+        }
 
     def make(self, door: Door, remote: str) -> None:
         self._batch(door, f"mkdir {_doubled(remote)}")
@@ -91,8 +101,9 @@ class Pscp(Putty):
         return f"{door.user}@{door.host}:{path}{pattern}"
 
     def _copy(self, door: Door, source: str, target: str, *options: str) -> str:
-        return self.run(["pscp", "-q", "-p", self.protocol, *self._options(door), *options, source, target],
-                        HOME=str(door.folder))
+        return self.run(
+            ["pscp", "-q", "-p", self.protocol, *self._options(door), *options, source, target], HOME=str(door.folder)
+        )
 
     def put(self, door: Door, local: Path, remote: str) -> None:
         self._copy(door, str(local), self._at(door, remote))

@@ -23,9 +23,16 @@ from tests.support.clients.workflow_matrix import api, grant
 SMALLER, LARGER = MIB // 2, SIZE + MIB // 2
 """The sizes of old files. The progress of the overwrite is between them."""
 OTHER_CLIENT, OTHER_ADDRESS, SENDER, DISCARDED = READ_SITUATIONS = (
-    "another client", "another address", "the sender", "after discard")
+    "another client",
+    "another address",
+    "the sender",
+    "after discard",
+)
 OVERWRITTEN, OVERWRITTEN_BY_OTHER, RENAMED_OVER = REPLACEMENTS = (
-    "after an overwrite from elsewhere", "after an overwrite by another user", "after a rename by another user")
+    "after an overwrite from elsewhere",
+    "after an overwrite by another user",
+    "after a rename by another user",
+)
 
 
 @dataclass(frozen=True)
@@ -40,8 +47,10 @@ class Cell:
     def __str__(self) -> str:
         verb = "reads" if isinstance(self.client, Reader) else "resumes"
         cut = f" than {self.sender.name} by {self.sender.protocol}" * (self.situation == OTHER_CLIENT)
-        return (f"{self.client.name} by {self.client.protocol} {verb}, "
-                f"{'smaller' if self.old_size == SMALLER else 'larger'} file, {self.situation}{cut}")
+        return (
+            f"{self.client.name} by {self.client.protocol} {verb}, "
+            f"{'smaller' if self.old_size == SMALLER else 'larger'} file, {self.situation}{cut}"
+        )
 
     @property
     def missing(self) -> str:
@@ -55,19 +64,28 @@ class Cell:
 def _read_cells(reader: Reader) -> list[Cell]:
     runs_openssh = reader.protocol == SFTP and reader.sender.name in ("OpenSSH", "lftp")
     other = PARAMIKO if runs_openssh else OPENSSH
-    return [*(Cell(other if situation == OTHER_CLIENT else reader.sender, reader, situation, LARGER)
-              for situation in READ_SITUATIONS), Cell(reader.sender, reader, SENDER, SMALLER)]
+    return [
+        *(
+            Cell(other if situation == OTHER_CLIENT else reader.sender, reader, situation, LARGER)
+            for situation in READ_SITUATIONS
+        ),
+        Cell(reader.sender, reader, SENDER, SMALLER),
+    ]
 
 
 def _resume_cells(client: Uploader) -> list[Cell]:
     """Only a smaller file can be mixed with the new one, because a client has nothing to append to any other."""
     others = (OPENSSH, uploader("curl", FTPS), uploader("curl -T", HTTPS))
-    return [*(Cell(other, client, OTHER_CLIENT, SMALLER) for other in others if other is not client),
-            *(Cell(client, client, situation, SMALLER) for situation in (OTHER_ADDRESS, DISCARDED, *REPLACEMENTS))]
+    return [
+        *(Cell(other, client, OTHER_CLIENT, SMALLER) for other in others if other is not client),
+        *(Cell(client, client, situation, SMALLER) for situation in (OTHER_ADDRESS, DISCARDED, *REPLACEMENTS)),
+    ]
 
 
-CELLS = [*(cell for reader in READERS for cell in _read_cells(reader)),
-         *(cell for client in RESUMERS for cell in _resume_cells(client))]
+CELLS = [
+    *(cell for reader in READERS for cell in _read_cells(reader)),
+    *(cell for client in RESUMERS for cell in _resume_cells(client)),
+]
 
 
 def add_users(site: MatrixSite, cells: Sequence[Cell]) -> None:
@@ -146,8 +164,13 @@ class Trial:
         site = self._site
         _, ports = site.entrances(client.protocol)
         self._turn += 1
-        door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
-                       port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
+        door = replace(
+            doors(self._cluster, self._local.parent)[0],
+            user=self._user,
+            host=host,
+            port=ports[self._turn % len(ports)],
+            known_hosts=site.folder / "known_hosts",
+        )
         job = Job(client.protocol, door, self._local, self._remote, site.folder, resume)
         has_succeeded, output = execute(client.command, job)
         self.outputs.append(f"--- {self._user}: {client.name} {'succeeded' if has_succeeded else 'failed'}\n{output}")

@@ -58,8 +58,15 @@ def _batch(program: Callable[[Job, str], list[object]], verb: str) -> Command:
 
 
 def _scp(*options: str) -> Command:
-    return lambda job: ["scp", *options, "-P", job.door.port, *job.door.ssh_options(),
-                        f"{job.door.user}@{job.door.host}:{job.remote}", job.local]
+    return lambda job: [
+        "scp",
+        *options,
+        "-P",
+        job.door.port,
+        *job.door.ssh_options(),
+        f"{job.door.user}@{job.door.host}:{job.remote}",
+        job.local,
+    ]
 
 
 def _lftp(verb: str) -> Command:
@@ -71,16 +78,37 @@ def _curl(job: Job) -> list[object]:
 
 
 def _wget(job: Job) -> list[object]:
-    return ["wget", "-Sc", "--progress=dot:giga", "-O", job.local, f"--ca-certificate={job.ca}",
-            f"--user={job.door.user}", f"--password={job.door.password}", job.url]
+    return [
+        "wget",
+        "-Sc",
+        "--progress=dot:giga",
+        "-O",
+        job.local,
+        f"--ca-certificate={job.ca}",
+        f"--user={job.door.user}",
+        f"--password={job.door.password}",
+        job.url,
+    ]
 
 
 def _sshfs(*options: str) -> Command:
     def command(job: Job) -> list[object]:
-        mount = shlex.join(["sshfs", f"{job.door.user}@{job.door.host}:/", "mount", "-p", str(job.door.port),
-                            *job.door.ssh_options(), *options])
-        return ["sh", "-ec", f"mkdir -p mount; {mount}; trap 'fusermount3 -uz mount' EXIT; "
-                             f"cp mount{job.remote} {job.local}"]
+        mount = shlex.join(
+            [
+                "sshfs",
+                f"{job.door.user}@{job.door.host}:/",
+                "mount",
+                "-p",
+                str(job.door.port),
+                *job.door.ssh_options(),
+                *options,
+            ]
+        )
+        return [
+            "sh",
+            "-ec",
+            f"mkdir -p mount; {mount}; trap 'fusermount3 -uz mount' EXIT; cp mount{job.remote} {job.local}",
+        ]
 
     return command
 
@@ -91,12 +119,24 @@ def _rclone(name: str, program: str, protocol: str) -> Reader:
     def copy(job: Job, *words: object) -> list[object]:
         password = run_once(program, "--config", os.devnull, "obscure", "--", job.door.password).strip()
         login = {"host": job.door.host, "port": job.door.port, "user": job.door.user, "pass": password}
-        return [program, "copyto", "-vv", "--ftp-explicit-tls", "--retries=1", "--low-level-retries=1",
-                *(f"--{backend}-{key}={value}" for key, value in login.items()), *words]
+        return [
+            program,
+            "copyto",
+            "-vv",
+            "--ftp-explicit-tls",
+            "--retries=1",
+            "--low-level-retries=1",
+            *(f"--{backend}-{key}={value}" for key, value in login.items()),
+            *words,
+        ]
 
     in_place = ["--inplace"] * (program != "rclone")  # which is all that the old version can do
-    sender = Uploader(name, protocol, lambda job: copy(job, *in_place, job.local, f":{backend}:{job.remote}"),
-                      missing_programs(program))
+    sender = Uploader(
+        name,
+        protocol,
+        lambda job: copy(job, *in_place, job.local, f":{backend}:{job.remote}"),
+        missing_programs(program),
+    )
     return Reader(name, sender, lambda job: copy(job, f":{backend}:{job.remote}", job.local))
 
 
@@ -116,16 +156,34 @@ READERS = (
     Reader("paramiko get", PARAMIKO, _python("paramiko_get")),
     Reader("paramiko read of the stated size", PARAMIKO, _python("paramiko_sized_read")),
     Reader("asyncssh", Uploader("asyncssh", SFTP, _python("asyncssh_put")), _python("asyncssh_get")),
-    *(Reader("fsspec ranges", sender, _python("fsspec_ranges"), lacks=uploader("fsspec", FTPS).missing)
-      for sender in (PARAMIKO, uploader("fsspec", FTPS), uploader("fsspec", HTTPS))),
-    *(Reader(f"lftp {verb}", uploader("lftp", protocol), _lftp(verb), resumes=verb == "get -c")
-      for protocol in (SFTP, FTPS, HTTPS) for verb in ("get", "get -c", "pget")),
-    *(Reader("curl -C" if resumes else "curl", sender, _curl, resumes)
-      for sender in _CURLS for resumes in (False, True)),
-    *(_rclone(name, program, protocol) for protocol in (SFTP, FTPS)
-      for name, program in (("old rclone", "rclone"), ("current rclone", str(CURRENT / "rclone")))),
+    *(
+        Reader("fsspec ranges", sender, _python("fsspec_ranges"), lacks=uploader("fsspec", FTPS).missing)
+        for sender in (PARAMIKO, uploader("fsspec", FTPS), uploader("fsspec", HTTPS))
+    ),
+    *(
+        Reader(f"lftp {verb}", uploader("lftp", protocol), _lftp(verb), resumes=verb == "get -c")
+        for protocol in (SFTP, FTPS, HTTPS)
+        for verb in ("get", "get -c", "pget")
+    ),
+    *(
+        Reader("curl -C" if resumes else "curl", sender, _curl, resumes)
+        for sender in _CURLS
+        for resumes in (False, True)
+    ),
+    *(
+        _rclone(name, program, protocol)
+        for protocol in (SFTP, FTPS)
+        for name, program in (("old rclone", "rclone"), ("current rclone", str(CURRENT / "rclone")))
+    ),
     Reader("wget -c", uploader("wget", HTTPS), _wget, resumes=True),
 )
-RESUMERS = (OPENSSH, uploader("lftp", SFTP), uploader("psftp", SFTP), PARAMIKO, *_CURLS[:2], uploader("lftp", FTPS),
-            uploader("aioftp", FTPS))
+RESUMERS = (
+    OPENSSH,
+    uploader("lftp", SFTP),
+    uploader("psftp", SFTP),
+    PARAMIKO,
+    *_CURLS[:2],
+    uploader("lftp", FTPS),
+    uploader("aioftp", FTPS),
+)
 """One client for each way to resume an upload."""

@@ -37,11 +37,36 @@ from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster
 
 CLIENTS: tuple[Client, ...] = (
-    Sftp(), Dropbear(), Scp(), OldScp(), Lftp(), Rclone(), Curl(), Psftp(), Pscp(), OldPscp(), Paramiko(), Fsspec(),
-    Asyncssh(), Libssh2(), Libssh(), Node())
+    Sftp(),
+    Dropbear(),
+    Scp(),
+    OldScp(),
+    Lftp(),
+    Rclone(),
+    Curl(),
+    Psftp(),
+    Pscp(),
+    OldPscp(),
+    Paramiko(),
+    Fsspec(),
+    Asyncssh(),
+    Libssh2(),
+    Libssh(),
+    Node(),
+)
 LIBRARIES: tuple[Library, ...] = (
-    Phpseclib2(), Phpseclib3(), Jsch(), NetSftp(), Foreign(), Ssh2V10(), Ssh2V12(), Ssh2V13(), Ssh2(), Paramiko3(),
-    Paramiko4())
+    Phpseclib2(),
+    Phpseclib3(),
+    Jsch(),
+    NetSftp(),
+    Foreign(),
+    Ssh2V10(),
+    Ssh2V12(),
+    Ssh2V13(),
+    Ssh2(),
+    Paramiko3(),
+    Paramiko4(),
+)
 """In the suite, `test_library` stands in for their rows of the matrix."""
 MIB = 1 << 20
 ODD_NAME = "ein Wort, ünï & more+50%.txt"
@@ -78,7 +103,7 @@ class Place:
     def whole_and_part(self) -> tuple[Path, Path]:
         """A local file, and another that is its first part."""
         whole, part = self.file("whole", 2 * MIB), self.folder / "part"
-        part.write_bytes(whole.read_bytes()[:MIB + 5])
+        part.write_bytes(whole.read_bytes()[: MIB + 5])
         return whole, part
 
     def seen(self, door: Door, remote: str) -> Path:
@@ -215,17 +240,24 @@ def password(client: Client, place: Place) -> None:
 
 
 SCENARIOS: dict[Callable[[Client, Place], None], tuple[str, ...]] = {
-    upload: ("put",), overwrite: ("put",), download: ("get",), round_trip: ("put", "get"),
-    tree: ("put_tree", "get_tree"), patterns: ("get_matching",),
-    names: ("make", "rename", "names", "remove", "unmake"), resume_upload: ("go_on_putting",),
-    resume_download: ("go_on_getting",), drop_box: ("put",), password: ("login",)}
+    upload: ("put",),
+    overwrite: ("put",),
+    download: ("get",),
+    round_trip: ("put", "get"),
+    tree: ("put_tree", "get_tree"),
+    patterns: ("get_matching",),
+    names: ("make", "rename", "names", "remove", "unmake"),
+    resume_upload: ("go_on_putting",),
+    resume_download: ("go_on_getting",),
+    drop_box: ("put",),
+    password: ("login",),
+}
 """With the verbs that each needs of a client."""
 
 
 def contents(folder: Path) -> dict[str, bytes | None]:
     """Every path below it, with its bytes if it is a file."""
-    return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None
-            for path in folder.rglob("*")}
+    return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
 def doors(cluster: Cluster, folder: Path) -> list[Door]:
@@ -234,12 +266,18 @@ def doors(cluster: Cluster, folder: Path) -> list[Door]:
     found = []
     for name in cluster.names:
         host, port = cluster.node(name)["sftp"].rsplit(":", 1)
-        keys = {words[1]: words[2] for line in known_hosts.read_text().splitlines()
-                if (words := line.split())[0] == f"[{host}]:{port}"}
-        prints = [base64.b64encode(hashlib.sha256(base64.b64decode(keys[kind])).digest()).decode()
-                  for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256")]
-        found.append(Door(int(port), user["name"], user["password"], Path(user["key"]), known_hosts, *prints, folder,
-                          host))
+        keys = {
+            words[1]: words[2]
+            for line in known_hosts.read_text().splitlines()
+            if (words := line.split())[0] == f"[{host}]:{port}"
+        }
+        prints = [
+            base64.b64encode(hashlib.sha256(base64.b64decode(keys[kind])).digest()).decode()
+            for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256")
+        ]
+        found.append(
+            Door(int(port), user["name"], user["password"], Path(user["key"]), known_hosts, *prints, folder, host)
+        )
     return found
 
 

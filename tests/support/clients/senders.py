@@ -59,6 +59,7 @@ def files_in(local: Path) -> list[Path]:
 
 def one_by_one(client: Client) -> Sender:
     """For a client whose `put` verb uses the default settings."""
+
     def send(door: Door, local: Path, remote: str) -> None:
         if isinstance(client, Library):
             client.do(door, *(("put", file, f"{remote}/{file.name}") for file in files_in(local)))
@@ -83,8 +84,16 @@ def _scp(*options: str) -> Sender:
     is_recursive = "-r" in options
 
     def send(door: Door, local: Path, remote: str) -> None:
-        run("scp", *options, "-P", door.port, *door.ssh_options(), *([local] if is_recursive else files_in(local)),
-            f"{door.user}@{door.host}:{remote}", is_strict=True)
+        run(
+            "scp",
+            *options,
+            "-P",
+            door.port,
+            *door.ssh_options(),
+            *([local] if is_recursive else files_in(local)),
+            f"{door.user}@{door.host}:{remote}",
+            is_strict=True,
+        )
 
     return Sender(" ".join(("scp", *options)), send, missing_programs("scp"), is_recursive)
 
@@ -104,8 +113,14 @@ def _psftp(door: Door, local: Path, remote: str) -> None:
 
 def _pscp(client: Pscp) -> Sender:
     def send(door: Door, local: Path, remote: str) -> None:
-        run("pscp", client.protocol, *client._options(door), *files_in(local), client._at(door, remote),
-            HOME=str(door.folder))
+        run(
+            "pscp",
+            client.protocol,
+            *client._options(door),
+            *files_in(local),
+            client._at(door, remote),
+            HOME=str(door.folder),
+        )
 
     return Sender(client.name, send, client.missing())
 
@@ -134,8 +149,9 @@ def _sshfs(*copy: str) -> Sender:
     return Sender(" ".join(("sshfs", *copy)), send, missing_programs("sshfs", copy[0]))
 
 
-def _copy_to_mount(mount: list[str], environment: dict[str, str], copy: tuple[str, ...], door: Door,
-                   local: Path) -> None:
+def _copy_to_mount(
+    mount: list[str], environment: dict[str, str], copy: tuple[str, ...], door: Door, local: Path
+) -> None:
     """Mounts, copies and unmounts. `mount` stays in the foreground, and takes the mount point as its last argument."""
     point = door.folder / f"mount-{door.port}"
     point.mkdir()
@@ -186,8 +202,15 @@ async def _winscp_file(sftp: RawSftp, file: Path, target: str) -> None:
 
 def _winscp(door: Door, local: Path, remote: str) -> None:
     async def session() -> None:
-        async with asyncssh.connect(door.host, door.port, username=door.user, client_keys=[str(door.key)],
-                                    known_hosts=str(door.known_hosts), config=None, agent_path=None) as connection:
+        async with asyncssh.connect(
+            door.host,
+            door.port,
+            username=door.user,
+            client_keys=[str(door.key)],
+            known_hosts=str(door.known_hosts),
+            config=None,
+            agent_path=None,
+        ) as connection:
             sftp = await RawSftp.open(None, connection)
             for file in files_in(local):
                 await _winscp_file(sftp, file, f"{remote}/{file.name}")
@@ -197,22 +220,33 @@ def _winscp(door: Door, local: Path, remote: str) -> None:
 
 def _rclones(name: str, program: str) -> tuple[Sender, Sender]:
     missing = missing_programs(program)
-    return (Sender(name, partial(_rclone_copy, program), missing, makes_directory=True),
-            Sender(f"{name} mount", partial(_rclone_mount, program), missing))
+    return (
+        Sender(name, partial(_rclone_copy, program), missing, makes_directory=True),
+        Sender(f"{name} mount", partial(_rclone_mount, program), missing),
+    )
 
 
 SENDERS = (
     *(_sftp(Sftp(is_strict=True), option) for option in ("", "-p", "-r", "-rp")),
     _sftp(Dropbear()),  # not strict: dbclient warns that it does not check the host key
-    _scp(), _scp("-p"), _scp("-r"), _scp("-O"), _scp("-O", "-p"), _scp("-O", "-r"),
+    _scp(),
+    _scp("-p"),
+    _scp("-r"),
+    _scp("-O"),
+    _scp("-O", "-p"),
+    _scp("-O", "-r"),
     _lftp("lftp", "mput *"),
     _lftp("lftp mirror", "mirror -R . ."),
     _lftp("lftp use-temp-file", "set xfer:use-temp-file yes", "mput *"),
     _lftp("lftp mirror use-temp-file", "set xfer:use-temp-file yes", "mirror -R . ."),
     *_rclones("rclone", "rclone"),
     *_rclones("current rclone", str(CURRENT / "rclone")),
-    Sender("psftp", _psftp, Psftp().missing()), _pscp(Pscp()), _pscp(OldPscp()),
-    _sshfs("cp"), _sshfs("cp", "--preserve=mode,timestamps"), _sshfs("rsync", "-t"),
+    Sender("psftp", _psftp, Psftp().missing()),
+    _pscp(Pscp()),
+    _pscp(OldPscp()),
+    _sshfs("cp"),
+    _sshfs("cp", "--preserve=mode,timestamps"),
+    _sshfs("rsync", "-t"),
     Sender("WinSCP requests", _winscp),
     Sender("paramiko", _paramiko),
     Sender("asyncssh", _asyncssh),

@@ -35,15 +35,30 @@ def run(words: list[str], batch: str, environment: dict[str, str]) -> None:
 def lftp(cluster: Cluster, node: str, folder: Path, commands: str) -> list[str]:
     """lftp with metered ssh."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    connect = (f"{program_in(folder)} -a -x -F /dev/null -i {cluster.about['users'][0]['key']} -o IdentitiesOnly=yes "
-               f"-o BatchMode=yes -o UserKnownHostsFile={cluster.about['known_hosts']}")
-    return ["lftp", "-c", f'set sftp:connect-program "{connect}"; set net:max-retries 1; '
-                          f"open -p {port} -u demo, sftp://{host}; {commands}"]
+    connect = (
+        f"{program_in(folder)} -a -x -F /dev/null -i {cluster.about['users'][0]['key']} -o IdentitiesOnly=yes "
+        f"-o BatchMode=yes -o UserKnownHostsFile={cluster.about['known_hosts']}"
+    )
+    return [
+        "lftp",
+        "-c",
+        f'set sftp:connect-program "{connect}"; set net:max-retries 1; '
+        f"open -p {port} -u demo, sftp://{host}; {commands}",
+    ]
 
 
 async def connect(cluster: Cluster, node: str, user: str = "demo") -> RawSftp:
     """A session of its own."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    return await RawSftp.open(None, await asyncssh.connect(
-        host, int(port), username=user, client_keys=[cluster.about["users"][0]["key"]],
-        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None))
+    return await RawSftp.open(
+        None,
+        await asyncssh.connect(
+            host,
+            int(port),
+            username=user,
+            client_keys=[cluster.about["users"][0]["key"]],
+            known_hosts=cluster.about["known_hosts"],
+            config=[],
+            agent_path=None,
+        ),
+    )

@@ -28,8 +28,9 @@ class Writer:
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
 
     async def _run(self) -> None:
-        async with asyncssh.connect("127.0.0.1", self._port, username="ann", password=PASSWORD, known_hosts=None,
-                                    config=None, client_keys=None) as connection:
+        async with asyncssh.connect(
+            "127.0.0.1", self._port, username="ann", password=PASSWORD, known_hosts=None, config=None, client_keys=None
+        ) as connection:
             async with connection.start_sftp_client() as sftp:
                 number = 0
                 while not self._stop.is_set():

@@ -87,17 +87,37 @@ def execute(command: Command, job: Job) -> tuple[bool, str]:
     """Runs a client. Returns whether it reported success, and its output."""
     door = job.door
     environment = {
-        "PATH": os.environ["PATH"], "HOME": door.folder, "LC_ALL": "C.UTF-8", "HOST": door.host, "PORT": door.port,
-        "URL": job.url, "NAME": door.user, "PASSWORD": door.password, "LOCAL": job.local, "REMOTE": job.remote,
-        "RESUME": "1" if job.resume else "", "SSL_CERT_FILE": job.ca, "SSL_CERT_DIR": job.shared / "no-others",
-        "SERVER_CERTIFICATE": job.shared / "server.crt", "NODE_PATH": NODE_MODULES,
+        "PATH": os.environ["PATH"],
+        "HOME": door.folder,
+        "LC_ALL": "C.UTF-8",
+        "HOST": door.host,
+        "PORT": door.port,
+        "URL": job.url,
+        "NAME": door.user,
+        "PASSWORD": door.password,
+        "LOCAL": job.local,
+        "REMOTE": job.remote,
+        "RESUME": "1" if job.resume else "",
+        "SSL_CERT_FILE": job.ca,
+        "SSL_CERT_DIR": job.shared / "no-others",
+        "SERVER_CERTIFICATE": job.shared / "server.crt",
+        "NODE_PATH": NODE_MODULES,
         "XDG_CACHE_HOME": job.shared / "cache",
-        "POWERSHELL_TELEMETRY_OPTOUT": 1, "POWERSHELL_UPDATECHECK": "Off", "DOTNET_EnableDiagnostics": 0}
+        "POWERSHELL_TELEMETRY_OPTOUT": 1,
+        "POWERSHELL_UPDATECHECK": "Off",
+        "DOTNET_EnableDiagnostics": 0,
+    }
     try:
-        done = subprocess.run([str(word) for word in command(job)], cwd=door.folder, stdin=subprocess.DEVNULL,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HUNG_AFTER_S,
-                              start_new_session=True,  # like the nodes (`Cluster.restart`), and without a terminal
-                              env={name: str(value) for name, value in environment.items()})
+        done = subprocess.run(
+            [str(word) for word in command(job)],
+            cwd=door.folder,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=HUNG_AFTER_S,
+            start_new_session=True,  # like the nodes (`Cluster.restart`), and without a terminal
+            env={name: str(value) for name, value in environment.items()},
+        )
     except subprocess.TimeoutExpired as error:
         raise AssertionError(f"the client hangs:\n{(error.stdout or b'').decode(errors='replace')}") from None
     return done.returncode == 0, done.stdout.decode(errors="replace")
@@ -114,25 +134,56 @@ def _curl(job: Job) -> list[object]:
 
 
 def _curl_form(job: Job) -> list[object]:
-    return ["curl", "-sSv", "--fail", "--cacert", job.ca, "-u", f"{job.door.user}:{job.door.password}",
-            "-F", f"file=@{job.local}", job.url.removesuffix(job.local.name)]
+    return [
+        "curl",
+        "-sSv",
+        "--fail",
+        "--cacert",
+        job.ca,
+        "-u",
+        f"{job.door.user}:{job.door.password}",
+        "-F",
+        f"file=@{job.local}",
+        job.url.removesuffix(job.local.name),
+    ]
 
 
 def _wget(job: Job) -> list[object]:
-    return ["wget", "-S", "--progress=dot:giga", "-O-", f"--ca-certificate={job.ca}", f"--user={job.door.user}",
-            f"--password={job.door.password}", "--method=PUT", f"--body-file={job.local}", job.url]
+    return [
+        "wget",
+        "-S",
+        "--progress=dot:giga",
+        "-O-",
+        f"--ca-certificate={job.ca}",
+        f"--user={job.door.user}",
+        f"--password={job.door.password}",
+        "--method=PUT",
+        f"--body-file={job.local}",
+        job.url,
+    ]
 
 
 def lftp(job: Job, line: str = "") -> list[object]:
     # As in docs/partners/file-api.md, the challenge must precede the PUT. If lftp has read its file to the end before a
     # challenge, it may half-close its second connection before it has rewound the file.
     url = f"{job.server}/files/" if job.protocol == HTTPS else job.server
-    return ["lftp", "--norc", "-c", "; ".join([
-        "debug 9", f"set ssl:ca-file {job.ca}", "set net:reconnect-interval-base 1", "set net:max-retries 4",
-        "set net:timeout 30",  # it sometimes misses the end of its ssh process, and would wait for five minutes
-        f"set sftp:connect-program 'ssh -a -x {' '.join(job.door.ssh_options())}'",
-        f"open -u {job.door.user},{job.door.password} {url}",
-        line or f"put {'-c' if job.resume else ''} {job.local} -o {job.path}"])]
+    return [
+        "lftp",
+        "--norc",
+        "-c",
+        "; ".join(
+            [
+                "debug 9",
+                f"set ssl:ca-file {job.ca}",
+                "set net:reconnect-interval-base 1",
+                "set net:max-retries 4",
+                "set net:timeout 30",  # it sometimes misses the end of its ssh process, and would wait for five minutes
+                f"set sftp:connect-program 'ssh -a -x {' '.join(job.door.ssh_options())}'",
+                f"open -u {job.door.user},{job.door.password} {url}",
+                line or f"put {'-c' if job.resume else ''} {job.local} -o {job.path}",
+            ]
+        ),
+    ]
 
 
 def _batch_file(job: Job, line: str) -> Path:
@@ -142,13 +193,31 @@ def _batch_file(job: Job, line: str) -> Path:
 
 
 def sftp(job: Job, line: str = "") -> list[object]:
-    return ["sftp", "-b", _batch_file(job, line), "-P", job.door.port, *job.door.ssh_options(),
-            f"{job.door.user}@{job.door.host}"]
+    return [
+        "sftp",
+        "-b",
+        _batch_file(job, line),
+        "-P",
+        job.door.port,
+        *job.door.ssh_options(),
+        f"{job.door.user}@{job.door.host}",
+    ]
 
 
 def psftp(job: Job, line: str = "") -> list[object]:
-    return ["psftp", "-batch", "-b", _batch_file(job, line), "-P", job.door.port, "-pw", job.door.password,
-            "-hostkey", f"SHA256:{job.door.fingerprint.rstrip('=')}", f"{job.door.user}@{job.door.host}"]
+    return [
+        "psftp",
+        "-batch",
+        "-b",
+        _batch_file(job, line),
+        "-P",
+        job.door.port,
+        "-pw",
+        job.door.password,
+        "-hostkey",
+        f"SHA256:{job.door.fingerprint.rstrip('=')}",
+        f"{job.door.user}@{job.door.host}",
+    ]
 
 
 _run_cached = functools.cache(run)
@@ -162,9 +231,19 @@ def run_once(*words: object) -> str:
 def _rclone(name: str, program: str) -> Uploader:
     def command(job: Job) -> list[object]:
         password = run_once(program, "--config", os.devnull, "obscure", "--", job.door.password).strip()
-        return [program, "copy", "-vv", "--dump=headers", "--ftp-explicit-tls", f"--ftp-host={job.door.host}",
-                f"--ftp-port={job.door.port}", f"--ftp-user={job.door.user}", f"--ftp-pass={password}",
-                job.local, f":ftp:{os.path.dirname(job.remote)}"]
+        return [
+            program,
+            "copy",
+            "-vv",
+            "--dump=headers",
+            "--ftp-explicit-tls",
+            f"--ftp-host={job.door.host}",
+            f"--ftp-port={job.door.port}",
+            f"--ftp-user={job.door.user}",
+            f"--ftp-pass={password}",
+            job.local,
+            f":ftp:{os.path.dirname(job.remote)}",
+        ]
 
     return Uploader(name, FTPS, command, missing_programs(program))
 
@@ -172,8 +251,15 @@ def _rclone(name: str, program: str) -> Uploader:
 def _java(*options: str) -> Command:
     def command(job: Job) -> list[object]:
         run_once("javac", "-cp", COMMONS_NET, "-d", job.shared, PROGRAMS / "Upload.java")
-        return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{COMMONS_NET}:{job.shared}", "Upload",
-                *options]
+        return [
+            "java",
+            "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC",
+            "-cp",
+            f"{COMMONS_NET}:{job.shared}",
+            "Upload",
+            *options,
+        ]
 
     return command
 
@@ -222,7 +308,6 @@ UPLOADERS = (
     Uploader("lftp", FTPS, lftp, missing_programs("lftp")),
     _rclone("old rclone", "rclone"),
     _rclone("current rclone", str(CURRENT / "rclone")),
-
     Uploader("Java HttpURLConnection", HTTPS, _java(), _JAVA, sends_twice=True),
     Uploader("PowerShell Invoke-WebRequest", HTTPS, _powershell, _POWERSHELL, sends_twice=True),
     Uploader("Mono WebClient", HTTPS, _mono, _MONO, sends_twice=True),
@@ -235,7 +320,6 @@ UPLOADERS = (
     Uploader("curl -F", HTTPS, _curl_form, missing_programs("curl")),
     Uploader("lftp", HTTPS, lftp, missing_programs("lftp")),
     Uploader("wget", HTTPS, _wget, missing_programs("wget"), sends_twice=True),
-
     Uploader("OpenSSH", SFTP, sftp, resume_needs_file=True),
     Uploader("psftp", SFTP, psftp, missing_programs("psftp"), resume_needs_file=True),
     Uploader("curl", SFTP, _curl, missing_programs("curl")),

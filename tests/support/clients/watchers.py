@@ -37,8 +37,15 @@ class Truth:
     when it was known that the new one is published: who asks after that must see it.
     """
 
-    def __init__(self, folder: str, name: str, old: bytes | None, new: bytes, may_be_new: Callable[[], bool],
-                 sent: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        folder: str,
+        name: str,
+        old: bytes | None,
+        new: bytes,
+        may_be_new: Callable[[], bool],
+        sent: Callable[[], int],
+    ) -> None:
         self.folder, self.name, self.old, self.new = folder, name, old, new
         self.may_be_new, self.sent = may_be_new, sent
         self.new_since: float | None = None
@@ -104,8 +111,15 @@ class Watcher:
     async def _connect(self) -> Any:
         host, port = self._cluster.node(self.node)["sftp"].rsplit(":", 1)
         user = self._cluster.about["users"][0]
-        return await asyncssh.connect(host, int(port), username=user["name"], client_keys=[user["key"]],
-                                      known_hosts=self._cluster.about["known_hosts"], config=[], agent_path=None)
+        return await asyncssh.connect(
+            host,
+            int(port),
+            username=user["name"],
+            client_keys=[user["key"]],
+            known_hosts=self._cluster.about["known_hosts"],
+            config=[],
+            agent_path=None,
+        )
 
     async def _look_on(self, sftp: RawSftp) -> None:
         truth = None
@@ -140,7 +154,7 @@ class Watcher:
         truth.seen("stat", self._partial_of(truth, size, begun) or truth.size_of(size), begun, self.node)
 
     def _partial_of(self, truth: Truth, size: int, begun: float) -> str:
-        """"partial" if that may be what STAT gave: never more than was sent, and never less than before."""
+        """ "partial" if that may be what STAT gave: never more than was sent, and never less than before."""
         if truth.old is not None or (truth.new_since is not None and begun > truth.new_since) or size > truth.sent():
             return ""
         before, self._partial = self._partial, size

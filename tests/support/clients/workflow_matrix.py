@@ -26,8 +26,12 @@ class Destination:
 
 DROP_BOX = Destination("drop-box", "drop-box", "move")
 WRITE_ONCE = Destination("write-once", "all", "copy")
-DESTINATIONS = (DROP_BOX, WRITE_ONCE, Destination("inspected", "all", "copy", "--wait"),
-                Destination("inspected-hold", "all", "copy", "--hold"))
+DESTINATIONS = (
+    DROP_BOX,
+    WRITE_ONCE,
+    Destination("inspected", "all", "copy", "--wait"),
+    Destination("inspected-hold", "all", "copy", "--hold"),
+)
 
 
 def grant(folder: str, rights: str) -> dict[str, str]:

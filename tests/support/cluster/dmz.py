@@ -78,8 +78,10 @@ class Host:
             self._fd = os.open(_OWN_NAMESPACE, os.O_RDONLY)
         stack.callback(os.close, self._fd)
         self.path = f"/proc/{os.getpid()}/fd/{self._fd}"
-        self.prelude = (f"import ctypes\nwith open({self.path!r}) as namespace:\n"
-                        f"    assert ctypes.CDLL(None).setns(namespace.fileno(), {CLONE_NEWNET}) == 0\n")
+        self.prelude = (
+            f"import ctypes\nwith open({self.path!r}) as namespace:\n"
+            f"    assert ctypes.CDLL(None).setns(namespace.fileno(), {CLONE_NEWNET}) == 0\n"
+        )
         """Moves a fork to this host (tests/support/suite/forked.py)."""
         self.ip("link set lo up")
 
@@ -133,8 +135,9 @@ class Network:
     def __init__(self, stack: ExitStack) -> None:
         self.router = Host(stack)
         for prefix, bridge in self._BRIDGES.items():
-            self.router.ip(f"link add {bridge} type bridge", f"address add {prefix}.1/24 dev {bridge}",
-                           f"link set {bridge} up")
+            self.router.ip(
+                f"link add {bridge} type bridge", f"address add {prefix}.1/24 dev {bridge}", f"link set {bridge} up"
+            )
         with self.router.entered():
             Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
             self.router.run("iptables-restore", input=FIREWALL)
@@ -165,19 +168,42 @@ class DmzGateway:
         self.name, self.host, self._cluster = name, host, cluster
         self.folder = cluster.folder.parent / name
         self.folder.mkdir()
-        self._token = json.loads(cluster.run("gateway", "add", name, "--address", host.address, "-o", "json").stdout
-                                 )["token"]
+        self._token = json.loads(cluster.run("gateway", "add", name, "--address", host.address, "-o", "json").stdout)[
+            "token"
+        ]
 
     def start(self, *options: object) -> None:
         """Returns when all running members are connected, and the ports are open."""
-        words = ["gateway", "run", "--data-dir", self.folder / "data", "--token", self._token, "--sftp-port", 22,
-                 "--https-port", 443, "--ftp-port", 21, "--ftp-implicit-port", 990, *options]
+        words = [
+            "gateway",
+            "run",
+            "--data-dir",
+            self.folder / "data",
+            "--token",
+            self._token,
+            "--sftp-port",
+            22,
+            "--https-port",
+            443,
+            "--ftp-port",
+            21,
+            "--ftp-implicit-port",
+            990,
+            *options,
+        ]
         with open(self.folder / "log", "wb") as log:
-            self.process = forked.popen([*forked.RAFTMFT, *map(str, words)], stdout=log, stderr=log,
-                                        start_new_session=True, prelude=self.host.prelude)
+            self.process = forked.popen(
+                [*forked.RAFTMFT, *map(str, words)],
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                prelude=self.host.prelude,
+            )
         self.host.stack.callback(kill, self.process)
-        awaited = [*(f"member {name} has connected" for name in self._cluster.running()),
-                   *(f"serving {protocol}" for protocol in ("SFTP", "HTTPS", "FTPS"))]
+        awaited = [
+            *(f"member {name} has connected" for name in self._cluster.running()),
+            *(f"serving {protocol}" for protocol in ("SFTP", "HTTPS", "FTPS")),
+        ]
         wait_for("the members at the gateway", lambda: self.process.poll() or all(one in self.log for one in awaited))
         assert self.process.poll() is None, self.log
 
@@ -188,9 +214,21 @@ class DmzGateway:
         libraries = os.pathsep.join(map(str, _UNPACKED.glob("**/lib/*-linux-*")))
         with open(self.folder / "keepalived.log", "ab") as log:
             self.keepalived = self.host.start(
-                KEEPALIVED, "--dont-fork", "--log-console", "--no-syslog", "--vrrp", "--use-file",
-                self.folder / "keepalived.conf", "--pid", self.folder / "pid", "--vrrp_pid", self.folder / "vrrp.pid",
-                stdout=log, stderr=log, env={"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": libraries})
+                KEEPALIVED,
+                "--dont-fork",
+                "--log-console",
+                "--no-syslog",
+                "--vrrp",
+                "--use-file",
+                self.folder / "keepalived.conf",
+                "--pid",
+                self.folder / "pid",
+                "--vrrp_pid",
+                self.folder / "vrrp.pid",
+                stdout=log,
+                stderr=log,
+                env={"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": libraries},
+            )
 
     @property
     def log(self) -> str:
@@ -217,8 +255,10 @@ class OldServer:
     """OpenSSH's sshd on port 22, with `root` as its /etc/ssh, its accounts and its /srv. Each user has a chroot."""
 
     _UID = 2000
-    _CONFIG = ("AuthorizedKeysFile /etc/ssh/keys/%u\nChrootDirectory /srv/sftp/%u\nUsePAM no\nPidFile none\n"
-               "Subsystem sftp internal-sftp\nForceCommand internal-sftp\n")
+    _CONFIG = (
+        "AuthorizedKeysFile /etc/ssh/keys/%u\nChrootDirectory /srv/sftp/%u\nUsePAM no\nPidFile none\n"
+        "Subsystem sftp internal-sftp\nForceCommand internal-sftp\n"
+    )
     _START = 'for part in etc/ssh etc/passwd etc/shadow etc/group srv; do mount --bind "$0/$part" "/$part"; done; "$@"'
 
     def __init__(self, host: Host, root: Path, keys: dict[str, Path]) -> None:
@@ -228,8 +268,11 @@ class OldServer:
         (root / "etc/ssh/sshd_config").write_text(self._CONFIG)
         host.run("ssh-keygen", "-A", "-f", root)
         uids = {"root": 0, "sshd": 100} | {user: uid for uid, user in enumerate(keys, self._UID)}
-        for name, line in (("passwd", "{0}:x:{1}:{1}::/:/bin/sh\n"), ("shadow", "{0}:*:19000::::::\n"),
-                           ("group", "{0}:x:{1}:\n")):
+        for name, line in (
+            ("passwd", "{0}:x:{1}:{1}::/:/bin/sh\n"),
+            ("shadow", "{0}:*:19000::::::\n"),
+            ("group", "{0}:x:{1}:\n"),
+        ):
             (root / "etc" / name).write_text("".join(line.format(*account) for account in uids.items()))
         for user, key in keys.items():
             shutil.copyfile(key, root / "etc/ssh/keys" / user)
@@ -237,8 +280,9 @@ class OldServer:
             os.chown(self.home(user) / "in", uids[user], uids[user])
         Path("/run/sshd").mkdir(exist_ok=True)
         with open(root / "log", "wb") as log:
-            self.process = host.start("unshare", "--mount", "sh", "-ec", self._START, root, SSHD, "-D", "-e",
-                                      stderr=log)
+            self.process = host.start(
+                "unshare", "--mount", "sh", "-ec", self._START, root, SSHD, "-D", "-e", stderr=log
+            )
         wait_for("sshd", lambda: self.process.poll() or b"Server listening" in (root / "log").read_bytes())
         assert self.process.poll() is None, (root / "log").read_text()
 

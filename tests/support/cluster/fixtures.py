@@ -32,8 +32,10 @@ def templates(tmp_path_factory: pytest.TempPathFactory) -> Templates:
 
 def _clusters(request: pytest.FixtureRequest, templates: Templates, parent: Path) -> Iterator[Clusters]:
     with ExitStack() as made:
-        def make(nodes: int = 3, *, workers: int = 1, replicas: int = 3, name: str = "c",
-                 start: bool = True) -> ForkedCluster:
+
+        def make(
+            nodes: int = 3, *, workers: int = 1, replicas: int = 3, name: str = "c", start: bool = True
+        ) -> ForkedCluster:
             cluster = templates.copy(parent / name, nodes, workers, replicas, timings_of(request))
             made.callback(templates.release, cluster)
             return cluster.start() if start else cluster
@@ -48,8 +50,9 @@ def clusters(request: pytest.FixtureRequest, templates: Templates, tmp_path: Pat
 
 
 @pytest.fixture(scope="module")
-def module_clusters(request: pytest.FixtureRequest, templates: Templates,
-                    tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
+def module_clusters(
+    request: pytest.FixtureRequest, templates: Templates, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Clusters]:
     """As `clusters`, for module-scoped fixtures."""
     yield from _clusters(request, templates, tmp_path_factory.mktemp("module"))
 

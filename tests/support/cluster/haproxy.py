@@ -41,8 +41,9 @@ def haproxy(cluster: Cluster, public: str) -> Iterator[None]:
 def running_haproxy(folder: Path, config: str) -> Iterator[subprocess.Popen[bytes]]:
     (folder / "haproxy.cfg").write_text(config)
     libraries = os.pathsep.join(map(str, _UNPACKED.glob("usr/lib/*-linux-*")))
-    with subprocess.Popen([HAPROXY, "-db", "-f", folder / "haproxy.cfg"],
-                          env={"LD_LIBRARY_PATH": libraries}) as process:
+    with subprocess.Popen(
+        [HAPROXY, "-db", "-f", folder / "haproxy.cfg"], env={"LD_LIBRARY_PATH": libraries}
+    ) as process:
         try:
             yield process
         finally:

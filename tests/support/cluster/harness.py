@@ -151,8 +151,13 @@ class Cluster:
     def start_node(self, name: str, *options: str, **popen_options: Any) -> subprocess.Popen[bytes]:
         """Starts one node with these options of `raftmft node`."""
         with open(self.folder / f"{name}.log", "ab") as log:
-            process = subprocess.Popen([*RAFTMFT, "node", *options, "--data-dir", self.node(name)["data_dir"]],
-                                       stdout=log, stderr=log, start_new_session=True, **popen_options)
+            process = subprocess.Popen(
+                [*RAFTMFT, "node", *options, "--data-dir", self.node(name)["data_dir"]],
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                **popen_options,
+            )
         self.restarted.append(process)
         return process
 
@@ -187,8 +192,10 @@ class Cluster:
 
     def wait_upgraded(self) -> None:
         """Waits until the cluster has raised its feature level to this version's, which follows an upgrade."""
-        wait_for("the feature level", lambda: all(
-            self.status(name).get("feature_level") == LEVELS[-1].number for name in self.names))
+        wait_for(
+            "the feature level",
+            lambda: all(self.status(name).get("feature_level") == LEVELS[-1].number for name in self.names),
+        )
 
     def segments(self, name: str, look: Callable[[Path], T], pattern: str = "*.seg") -> Iterator[tuple[Path, T]]:
         """Each segment of a node, and what `look` makes of it. A running node may delete one at any moment."""
@@ -274,8 +281,9 @@ class Cluster:
 
     def sftp_process(self, name: str) -> subprocess.Popen[bytes]:
         """A session that waits for its next command."""
-        return subprocess.Popen(self.sftp_command(name), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                                stderr=subprocess.DEVNULL)
+        return subprocess.Popen(
+            self.sftp_command(name), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
 
     def sftp_with_password(
         self, name: str, batch: str, password: str, user: str = "demo", *options: str
@@ -333,8 +341,10 @@ def kill_node(data_dir: Path) -> None:
 def _alive(pid: int) -> bool:
     """A killed process holds its locks until its last thread has left the kernel, as from an fsync."""
     try:
-        return (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
-                or len(os.listdir(f"/proc/{pid}/task")) > 1)
+        return (
+            Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+            or len(os.listdir(f"/proc/{pid}/task")) > 1
+        )
     except (FileNotFoundError, ProcessLookupError):
         return False
 

@@ -28,8 +28,13 @@ FOREVER_S = 1e9
 
 
 class _Control(ctypes.Structure):
-    _fields_ = (("clock_offset_s", ctypes.c_int64), ("sync_delay_ms", ctypes.c_int64),
-                ("delayed_syncs", ctypes.c_int64), ("loss_percent", ctypes.c_int64), ("under", ctypes.c_char * 1024))
+    _fields_ = (
+        ("clock_offset_s", ctypes.c_int64),
+        ("sync_delay_ms", ctypes.c_int64),
+        ("delayed_syncs", ctypes.c_int64),
+        ("loss_percent", ctypes.c_int64),
+        ("under", ctypes.c_char * 1024),
+    )
 
 
 class HostFaults:
@@ -80,8 +85,9 @@ def preloaded() -> Iterator[str]:
     assert COMPILER, "a C compiler is missing"
     with TemporaryDirectory(prefix="host-faults-") as folder:
         library = f"{folder}/host_faults.so"
-        subprocess.run([COMPILER, "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c"), "-ldl"],
-                       check=True)
+        subprocess.run(
+            [COMPILER, "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c"), "-ldl"], check=True
+        )
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("LD_PRELOAD", library)
             yield library

@@ -34,8 +34,9 @@ def add_user(hosts: Hosts, host: Host, name: str) -> None:
 
 
 def sftp_port(host: Host) -> int:
-    line = next(line for line in (host.data_dir / "raftmft.toml").read_text().splitlines()
-                if line.startswith("sftp_port"))
+    line = next(
+        line for line in (host.data_dir / "raftmft.toml").read_text().splitlines() if line.startswith("sftp_port")
+    )
     return int(line.split("=")[1])
 
 
@@ -56,22 +57,43 @@ def get(host: Host, name: str) -> bytes:
 
 
 async def _put(host: Host, name: str, data: bytes) -> None:
-    async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
-                                config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
+    async with (
+        asyncssh.connect(
+            "127.0.0.1",
+            sftp_port(host),
+            username="ann",
+            password=PASSWORD,
+            known_hosts=None,
+            config=None,
+            client_keys=None,
+        ) as connection,
+        connection.start_sftp_client() as sftp,
+    ):
         async with sftp.open(name, "wb") as file:
             await file.write(data)
 
 
 async def _get(host: Host, name: str, content: io.BytesIO) -> None:
-    async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
-                                config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
+    async with (
+        asyncssh.connect(
+            "127.0.0.1",
+            sftp_port(host),
+            username="ann",
+            password=PASSWORD,
+            known_hosts=None,
+            config=None,
+            client_keys=None,
+        ) as connection,
+        connection.start_sftp_client() as sftp,
+    ):
         async with sftp.open(name, "rb") as file:
             content.write(await file.read())
 
 
 def recover(hosts: Hosts, host: Host, *options: str) -> dict[str, object]:
-    done = hosts.run("recover", "--data-dir", str(host.data_dir), "--i-accept-data-loss", "files", "-o", "json",
-                     *options)
+    done = hosts.run(
+        "recover", "--data-dir", str(host.data_dir), "--i-accept-data-loss", "files", "-o", "json", *options
+    )
     assert done.returncode == 0, done.stderr.decode()
     return dict(json.loads(done.stdout))
 

@@ -106,15 +106,21 @@ class Hosts:
         """A raftmft command, to its end."""
         if self.program == RAFTMFT and more.keys() <= {"env", "input"}:
             return forked.run(words, timeout=timeout_s, **{"env": self.env, **more})
-        return subprocess.run([*self.program, *words], capture_output=True, timeout=timeout_s,
-                              **{"env": self.env, **more})
+        return subprocess.run(
+            [*self.program, *words], capture_output=True, timeout=timeout_s, **{"env": self.env, **more}
+        )
 
     def run_as(self, user: int, *words: str) -> Done:
         """A raftmft command, to its end, as this user."""
         if self.timings is None or self.program != RAFTMFT:
             return self.run(*words, user=user, group=user, extra_groups=[])
-        with forked.popen([*RAFTMFT, *words], prelude=_BECOME_USER.format(user=user), env=self.env,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        with forked.popen(
+            [*RAFTMFT, *words],
+            prelude=_BECOME_USER.format(user=user),
+            env=self.env,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        ) as process:
             try:
                 stdout, stderr = process.communicate(timeout=60)
             finally:
@@ -127,8 +133,18 @@ class Hosts:
 
     def run_init(self, folder: str, *options: str) -> Done:
         """`raftmft init` below the folder; later options win over the usual ones."""
-        return self.run("init", "--data-dir", str(self.folder / folder), "--cluster-name", "files", "--advertise",
-                        "127.0.0.1", "--listen", "127.0.0.1", *options)
+        return self.run(
+            "init",
+            "--data-dir",
+            str(self.folder / folder),
+            "--cluster-name",
+            "files",
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *options,
+        )
 
     def init(self, folder: str, *options: str) -> Host:
         """A new cluster's first member."""
@@ -149,8 +165,19 @@ class Hosts:
         """The words of a join below the folder; the token comes in a file. Later options win over the usual ones."""
         file = self.folder / f"{folder.replace('/', '-')}.token"
         file.write_text(token + "\n")
-        return ["join", "--token-file", str(file), "--data-dir", str(self.folder / folder),
-                "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *port_options(), *options]
+        return [
+            "join",
+            "--token-file",
+            str(file),
+            "--data-dir",
+            str(self.folder / folder),
+            "--advertise",
+            "127.0.0.1",
+            "--listen",
+            "127.0.0.1",
+            *port_options(),
+            *options,
+        ]
 
     def join(self, folder: str, token: str, *options: str) -> Host:
         """Another member, named like its folder."""
@@ -176,15 +203,21 @@ class Hosts:
                     host.process = forked.popen(command, prelude=prelude, env=self.env, **options)
                 else:
                     host.process = subprocess.Popen(
-                        command, user=user, group=user, extra_groups=None if user is None else [],
-                        env={**self.env, "PYTHONFAULTHANDLER": "1"}, **options)
+                        command,
+                        user=user,
+                        group=user,
+                        extra_groups=None if user is None else [],
+                        env={**self.env, "PYTHONFAULTHANDLER": "1"},
+                        **options,
+                    )
             self.started.append(host)
 
     def wait_ready(self, *hosts: Host) -> None:
         """Until each serves and holds all that it should."""
         for host in hosts:
-            done = self.run("status", "--wait", "ready", "--timeout", "60", "--data-dir", str(host.data_dir),
-                            timeout_s=90)
+            done = self.run(
+                "status", "--wait", "ready", "--timeout", "60", "--data-dir", str(host.data_dir), timeout_s=90
+            )
             assert done.returncode in (0, 3), f"{done.stderr.decode()}\n{host.log.read_text()[-3000:]}"
 
     def settle(self, *hosts: Host, copies: bool = True) -> None:
@@ -215,8 +248,7 @@ class Hosts:
             # On a busy machine there may be no quorum for a moment: that is waited for, too.
             done = self.run("status", "-o", "json", "--data-dir", str(host.data_dir))
             members = json.loads(done.stdout)["members"] if done.returncode in (0, 3) else []
-            return len(members) == count and all(
-                m["state"] == "alive" and m["role"] != "learner" for m in members)
+            return len(members) == count and all(m["state"] == "alive" and m["role"] != "learner" for m in members)
 
         wait_for(f"{count} members", all_alive, 40)
 

@@ -25,12 +25,19 @@ Timings = Mapping[str, float]
 """
 
 FAST_SWEEP: Timings = {
-    "node.chunks.sweep.SETTLE_S": 0.3, "node.chunks.sweep.PAUSE_S": 0.3, "node.chunks.sweep.AGAIN_S": 1.0,
-    "node.chunks.reclaimer.SETTLE_S": 0.2, "node.chunks.reclaimer.IDLE_S": 1.0}
+    "node.chunks.sweep.SETTLE_S": 0.3,
+    "node.chunks.sweep.PAUSE_S": 0.3,
+    "node.chunks.sweep.AGAIN_S": 1.0,
+    "node.chunks.reclaimer.SETTLE_S": 0.2,
+    "node.chunks.reclaimer.IDLE_S": 1.0,
+}
 """For tests that wait until garbage is deleted and its space is free."""
 FAST_REPAIR: Timings = {
-    "cluster.repairer.SETTLE_S": 0.3, "cluster.repairer.RETRY_S": 0.5, "cluster.repairer.PERIOD_S": 2.0,
-    "node.chunks.standins.LOOK_EVERY_S": 0.5}
+    "cluster.repairer.SETTLE_S": 0.3,
+    "cluster.repairer.RETRY_S": 0.5,
+    "cluster.repairer.PERIOD_S": 2.0,
+    "node.chunks.standins.LOOK_EVERY_S": 0.5,
+}
 """For tests that wait until missing copies are made."""
 UNPINNED = "*"
 
@@ -78,7 +85,7 @@ def _set_default(function: Any, name: str, value: float) -> None:
     if name in (function.__kwdefaults__ or {}):
         function.__kwdefaults__[name] = value
     elif defaults := function.__defaults__:
-        names = function.__code__.co_varnames[:function.__code__.co_argcount][-len(defaults):]
+        names = function.__code__.co_varnames[: function.__code__.co_argcount][-len(defaults) :]
         function.__defaults__ = tuple(value if one == name else old for one, old in zip(names, defaults, strict=True))
 
 
@@ -98,15 +105,30 @@ def _check(path: str) -> None:
         return
     assert hasattr(owner, name), f"there is no timing {path}"
     tree = ast.parse(inspect.getsource(owner))
-    at_run_time = {inner for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-                   for statement in node.body for inner in ast.walk(statement)}
-    at_run_time |= {default for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-                    and name.lower() in [one.arg for one in node.args.args + node.args.kwonlyargs]
-                    for default in node.args.defaults + node.args.kw_defaults}
-    at_run_time |= {node.value for node in ast.walk(tree)  # the default of a dataclass's field
-                    if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == name.lower()}
-    at_import = [node.lineno for node in ast.walk(tree) if isinstance(node, ast.Name) and node.id == name
-                 and isinstance(node.ctx, ast.Load) and node not in at_run_time]
+    at_run_time = {
+        inner
+        for node in ast.walk(tree)
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        for statement in node.body
+        for inner in ast.walk(statement)
+    }
+    at_run_time |= {
+        default
+        for node in ast.walk(tree)
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and name.lower() in [one.arg for one in node.args.args + node.args.kwonlyargs]
+        for default in node.args.defaults + node.args.kw_defaults
+    }
+    at_run_time |= {
+        node.value
+        for node in ast.walk(tree)  # the default of a dataclass's field
+        if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == name.lower()
+    }
+    at_import = [
+        node.lineno
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Load) and node not in at_run_time
+    ]
     assert not at_import, f"{path} is read at import (line {at_import[0]}); read it where it is used"
 
 
@@ -116,10 +138,10 @@ def _route_by_sessions(router: Any, route: Any, members: Any, loads: Any, *more:
     return route(router, members, loads, *more)
 
 
-def _choose_pinned(choose: Any, data_dir: Path, members: Any, loads: Any, routed: Any, me: str,
-                   *more: Any) -> str | None:
-    """A pin overrides only the comparison of loads: a member that drains, stands by or has no quorum is still avoided.
-    """
+def _choose_pinned(
+    choose: Any, data_dir: Path, members: Any, loads: Any, routed: Any, me: str, *more: Any
+) -> str | None:
+    """A pin overrides only the comparison of loads: a member that drains, stands by or has no quorum is still avoided."""
     chosen = choose(members, loads, routed, me, *more)
     file = Path(f"{data_dir}.pin")
     wanted = file.read_text() if file.exists() else ""

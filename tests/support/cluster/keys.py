@@ -12,8 +12,12 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 
 def host_key(port: int) -> str:
-    found = subprocess.run(["ssh-keyscan", "-T", "60", "-t", "ed25519", "-p", str(port), "127.0.0.1"],
-                           capture_output=True, text=True, timeout=90)
+    found = subprocess.run(
+        ["ssh-keyscan", "-T", "60", "-t", "ed25519", "-p", str(port), "127.0.0.1"],
+        capture_output=True,
+        text=True,
+        timeout=90,
+    )
     return found.stdout.split()[-1]
 
 
@@ -23,8 +27,14 @@ def ca(cluster: Cluster, node: str, *words: str) -> Any:
 
 def await_adoption(cluster: Cluster, *nodes: str) -> None:
     files = [cluster.folder / node / "keys/ca.crt" for node in nodes]
-    wait_for("the members to drop the former CA", lambda: len(found := {file.read_bytes() for file in files}) == 1
-             and b"FORMER" not in found.pop() and not ca(cluster, nodes[0], "status")["awaited_members"])
+    wait_for(
+        "the members to drop the former CA",
+        lambda: (
+            len(found := {file.read_bytes() for file in files}) == 1
+            and b"FORMER" not in found.pop()
+            and not ca(cluster, nodes[0], "status")["awaited_members"]
+        ),
+    )
 
 
 def keys(cluster: Cluster, name: str) -> list[str]:

@@ -142,8 +142,11 @@ class Lines:
 
     async def _serve(self, stop: threading.Event) -> None:
         async with asyncio.TaskGroup() as tasks:
-            servers = [tasks.create_task(serve(name))
-                       for name in self._listeners for serve in (self._accept, self._forward_gossip)]
+            servers = [
+                tasks.create_task(serve(name))
+                for name in self._listeners
+                for serve in (self._accept, self._forward_gossip)
+            ]
             await asyncio.to_thread(stop.wait)
             for server in servers:
                 server.cancel()
@@ -246,8 +249,9 @@ class ServerLine:
         del self.open[near]
 
 
-async def _relay(near: socket.socket, far: socket.socket, there: list[_Direction], back: list[_Direction],
-                 queue_s: float) -> None:
+async def _relay(
+    near: socket.socket, far: socket.socket, there: list[_Direction], back: list[_Direction], queue_s: float
+) -> None:
     async with asyncio.TaskGroup() as tasks:
         for source, sink, path in ((near, far, there), (far, near, back)):
             in_flight: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(BURSTS_IN_FLIGHT)
@@ -255,8 +259,9 @@ async def _relay(near: socket.socket, far: socket.socket, there: list[_Direction
             tasks.create_task(_deliver(in_flight, sink, reading))
 
 
-async def _read(source: socket.socket, path: list[_Direction],
-                in_flight: asyncio.Queue[tuple[float, bytes]], queue_s: float) -> None:
+async def _read(
+    source: socket.socket, path: list[_Direction], in_flight: asyncio.Queue[tuple[float, bytes]], queue_s: float
+) -> None:
     loop = asyncio.get_running_loop()
     with suppress(OSError):
         while data := await loop.sock_recv(source, BUFFER_BYTES):

@@ -22,12 +22,15 @@ findmnt -rno SOURCE,TARGET | while read -r source target; do
   if [[ $source == /dev/loop* && $target == */popen-gw* ]]; then umount --lazy "$target" || true; fi
 done
 """
-_LIVE = LET_GO + """
+_LIVE = (
+    LET_GO
+    + """
 for part in etc opt usr/local var/lib var/log; do mount --rbind "$1/$part" "/$part"; done
 hostname "$2"
 echo ready
 while :; do sleep 3600 & wait $!; done
 """
+)
 """The first process of a machine: it mounts what is the machine's own, and then only reaps."""
 
 Done = subprocess.CompletedProcess[bytes]
@@ -36,8 +39,9 @@ Done = subprocess.CompletedProcess[bytes]
 def why_not() -> str:
     """Why there can be no machines here; empty if there can."""
     tools = ("ip", "unshare", "nsenter", "setpriv", "useradd")
-    return "" if os.geteuid() == 0 and all(shutil.which(tool) for tool in tools) else \
-        "needs root for network namespaces"
+    return (
+        "" if os.geteuid() == 0 and all(shutil.which(tool) for tool in tools) else "needs root for network namespaces"
+    )
 
 
 def _ip(*words: str) -> None:
@@ -52,26 +56,62 @@ class Machine:
         self._namespace, self._setup = namespace, setup
         self.home.mkdir(parents=True, exist_ok=True)
         self._process = subprocess.Popen(
-            ["ip", "netns", "exec", namespace, "unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child",
-             "--mount-proc", "bash", "-c", _LIVE, "live", str(folder), name],
-            stdout=subprocess.PIPE, stdin=subprocess.DEVNULL)
+            [
+                "ip",
+                "netns",
+                "exec",
+                namespace,
+                "unshare",
+                "--mount",
+                "--uts",
+                "--pid",
+                "--fork",
+                "--kill-child",
+                "--mount-proc",
+                "bash",
+                "-c",
+                _LIVE,
+                "live",
+                str(folder),
+                name,
+            ],
+            stdout=subprocess.PIPE,
+            stdin=subprocess.DEVNULL,
+        )
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         assert line == b"ready\n", f"the machine {name} did not come up"
         pid = self._process.pid
         self._first = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()[0]
 
-    def run(self, script: str, *, check: bool = True, timeout_s: float = 120, network: bool = True,
-            cwd: Path | None = None) -> Done:
+    def run(
+        self, script: str, *, check: bool = True, timeout_s: float = 120, network: bool = True, cwd: Path | None = None
+    ) -> Done:
         """A shell script as root of this machine; `network=False` leaves it in the network of the real one."""
         path = f"{self.home.parent / 'bin'}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTMFT_", "PYTHON"))}
-        command = ["nsenter", "-t", self._first, "-m", "-u", "-p", *(["-n"] if network else []),
-                   f"--wd={cwd or self.home}", "--", "bash", "-euo", "pipefail", "-c", f"{self._setup}\n{script}"]
-        done = subprocess.run(command, capture_output=True, timeout=timeout_s, stdin=subprocess.DEVNULL,
-                              env={**kept, "PATH": path})
-        assert not check or done.returncode == 0, \
+        command = [
+            "nsenter",
+            "-t",
+            self._first,
+            "-m",
+            "-u",
+            "-p",
+            *(["-n"] if network else []),
+            f"--wd={cwd or self.home}",
+            "--",
+            "bash",
+            "-euo",
+            "pipefail",
+            "-c",
+            f"{self._setup}\n{script}",
+        ]
+        done = subprocess.run(
+            command, capture_output=True, timeout=timeout_s, stdin=subprocess.DEVNULL, env={**kept, "PATH": path}
+        )
+        assert not check or done.returncode == 0, (
             f"on {self.name}: {done.returncode}\n{script}\n{done.stdout.decode()}{done.stderr.decode()}"
+        )
         return done
 
     def json(self, command: str) -> Any:
@@ -143,8 +183,21 @@ class Machines:
         """A new network namespace on the bridge, and its address."""
         namespace, address = f"raftmft-{os.getpid()}-{name}", f"{NETWORK}.{number}"
         self._namespace(namespace)
-        _ip("-n", self._switch, "link", "add", "name", f"to-{name}", "type", "veth", "peer",
-            "name", "eth0", "netns", namespace)
+        _ip(
+            "-n",
+            self._switch,
+            "link",
+            "add",
+            "name",
+            f"to-{name}",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth0",
+            "netns",
+            namespace,
+        )
         _ip("-n", self._switch, "link", "set", f"to-{name}", "master", "br0", "up")
         _ip("-n", namespace, "addr", "add", f"{address}/24", "dev", "eth0")
         _ip("-n", namespace, "link", "set", "eth0", "up")

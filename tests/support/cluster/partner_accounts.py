@@ -21,8 +21,14 @@ class Partners:
         self.cluster, self.name, self.users = cluster, name, (name, f"{name}2")
         self.stack, self.runner = AsyncExitStack(), asyncio.Runner()
         cluster.run("config", "set", "login.rate_per_address", "1000")
-        self.ask("POST", "apply", document={
-            "folders": {name: {}}, "groups": {name: {"grants": [{"folder": name, "at": "/s", "rights": "all"}]}}})
+        self.ask(
+            "POST",
+            "apply",
+            document={
+                "folders": {name: {}},
+                "groups": {name: {"grants": [{"folder": name, "at": "/s", "rights": "all"}]}},
+            },
+        )
         for user in self.users:
             self.ask("POST", "users", name=user, password=PASSWORD, groups=[name])
 
@@ -35,12 +41,23 @@ class Partners:
 
     async def connect(self, node, user=None, password=PASSWORD, source="127.0.0.1"):
         host, port = self.cluster.node(node)["sftp"].rsplit(":", 1)
-        return await self.stack.enter_async_context(asyncssh.connect(
-            host, int(port), username=user or self.name, password=password, known_hosts=None, client_keys=None,
-            config=None, preferred_auth="password", local_addr=(source, 0)))
+        return await self.stack.enter_async_context(
+            asyncssh.connect(
+                host,
+                int(port),
+                username=user or self.name,
+                password=password,
+                known_hosts=None,
+                client_keys=None,
+                config=None,
+                preferred_auth="password",
+                local_addr=(source, 0),
+            )
+        )
 
     def at_once(self, attempts):
         """What those gave that were not refused."""
+
         async def gather():
             return await asyncio.wait_for(asyncio.gather(*attempts, return_exceptions=True), 90)
 
@@ -49,11 +66,13 @@ class Partners:
         return [one for one in results if not isinstance(one, Exception)]
 
     def rush(self, users=None, nodes=None, **how):
-        return self.at_once([self.connect(node, user, **how)
-                             for node in nodes or self.cluster.names for user in users or self.users])
+        return self.at_once(
+            [self.connect(node, user, **how) for node in nodes or self.cluster.names for user in users or self.users]
+        )
 
     def puts(self, connections, pattern, size):
         """All files are open and written before any is closed."""
+
         async def write(number, connection):
             file = await (await connection.start_sftp_client()).open(pattern.format(number), "wb")
             await asyncio.gather(file.write(os.urandom(size)), return_exceptions=True)

@@ -67,6 +67,7 @@ def polled(jobs: Jobs, name: str, outbox: Outbox, server: str = "sftp", **fields
     with SERVERS[server](outbox) as connection:
         jobs.call("POST", "users", {"name": name, "keys": [key]})
         jobs.call("POST", "connections", {"name": name, **connection})
-        jobs.call("POST", "jobs", {"name": name, "connection": name, "user": name, "from": "out", "stable_for_s": 0,
-                                   **fields})
+        jobs.call(
+            "POST", "jobs", {"name": name, "connection": name, "user": name, "from": "out", "stable_for_s": 0, **fields}
+        )
         yield PolledOutbox(jobs, name, outbox)

@@ -36,8 +36,9 @@ def populate(cluster, files, size):
 def populate_paths(cluster, paths, size):
     """Like `populate`, with these paths in the home. They share one chunk, and their directories must be new."""
     data_dirs = [cluster.folder / name for name in cluster.names]
-    subprocess.run([sys.executable, "-P", __file__, "-", str(size), *data_dirs], input="\n".join(paths).encode(),
-                   check=True)
+    subprocess.run(
+        [sys.executable, "-P", __file__, "-", str(size), *data_dirs], input="\n".join(paths).encode(), check=True
+    )
 
 
 def path_of(number):
@@ -75,9 +76,11 @@ def insert_files(db, chunk_ids, size, path_of=path_of):
         nonlocal index
         index += 1
         is_file = bool(chunk_id)
-        db.execute("INSERT INTO inodes SELECT ?, kind, mode, uid, gid, atime, mtime, ctime, ?, 0, ?, ?, ?, nlink, "
-                   "target FROM inodes WHERE id = ?",
-                   (index, size * is_file, chunk_id, chunk_id.hex(), index * is_file, like))
+        db.execute(
+            "INSERT INTO inodes SELECT ?, kind, mode, uid, gid, atime, mtime, ctime, ?, 0, ?, ?, ?, nlink, "
+            "target FROM inodes WHERE id = ?",
+            (index, size * is_file, chunk_id, chunk_id.hex(), index * is_file, like),
+        )
         db.execute("INSERT INTO dentries VALUES (?,?,?,?)", (parent, name.encode(), index, is_file))
         return index
 
@@ -91,8 +94,9 @@ def insert_files(db, chunk_ids, size, path_of=path_of):
         directory, _, name = path_of(files).rpartition("/")
         add(directory_at(directory), name, sample, chunk_id)
         files += 1
-    db.execute("UPDATE users SET files = files + ?1, file_bytes = file_bytes + ?1 * ?2 WHERE uid = ?3",
-               (files, size, uid))
+    db.execute(
+        "UPDATE users SET files = files + ?1, file_bytes = file_bytes + ?1 * ?2 WHERE uid = ?3", (files, size, uid)
+    )
     db.execute("UPDATE clock SET applied = ?", (index,))
 
 

@@ -104,14 +104,22 @@ class PowerDisk:
     def unmount(self) -> None:
         """Takes it away, once the last process on it has ended. No error if it is not mounted."""
         if os.path.ismount(self.folder):
-            wait_for(f"{self.folder} to be left by all", lambda: subprocess.run(
-                ["umount", str(self.folder)], capture_output=True).returncode == 0)
+            wait_for(
+                f"{self.folder} to be left by all",
+                lambda: subprocess.run(["umount", str(self.folder)], capture_output=True).returncode == 0,
+            )
             # A mount namespace that another test created meanwhile has a copy of the mount. Removing the mount point
             # detaches it there too (mount_namespaces(7)).
             self.folder.rmdir()
             self.folder.mkdir()
-            wait_for(f"{self.image} to be left by other mount namespaces", lambda: not subprocess.run(
-                ["losetup", "--associated", str(self.image)], capture_output=True, check=True).stdout)
+            wait_for(
+                f"{self.image} to be left by other mount namespaces",
+                lambda: (
+                    not subprocess.run(
+                        ["losetup", "--associated", str(self.image)], capture_output=True, check=True
+                    ).stdout
+                ),
+            )
 
     def remove(self) -> None:
         """Once it is taken away: its image goes, too."""
@@ -143,8 +151,9 @@ class StallingDisk(PowerDisk):
         """Nothing that is written reaches the disk until this ends, or the process of the caller does. Meanwhile nobody
         may sync all disks of the machine: it would wait.
         """
-        keeper = subprocess.Popen(["sh", "-c", _FREEZE, "sh", str(self._below)], stdin=subprocess.PIPE,
-                                  stdout=subprocess.PIPE)
+        keeper = subprocess.Popen(
+            ["sh", "-c", _FREEZE, "sh", str(self._below)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         with keeper:
             assert keeper.stdin is not None and keeper.stdout is not None
             try:
@@ -191,8 +200,13 @@ class PoweredCluster(MixedCluster):
     def start_node(self, name: str) -> subprocess.Popen[bytes]:
         """Starts one node, which runs `bent` first."""
         with open(self.folder / f"{name}.log", "ab") as log:
-            self.nodes[name] = self._popen([*RAFTMFT, "node", "--data-dir", str(self.folder / name)],
-                                           stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            self.nodes[name] = self._popen(
+                [*RAFTMFT, "node", "--data-dir", str(self.folder / name)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self.restarted.append(self.nodes[name])
         return self.nodes[name]
 
@@ -227,13 +241,24 @@ class PoweredCluster(MixedCluster):
     def come_up(self) -> str:
         """Starts all nodes and waits until they serve; what went wrong, if they do not."""
         self.restart(*self.names)
-        waits = {name: forked.popen(
-            [*RAFTMFT, "status", "--wait", "ready", "--timeout", "120"], stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL, env={**os.environ, "RAFTMFT_DATA_DIR": str(self.folder / name)})
-            for name in self.names}
+        waits = {
+            name: forked.popen(
+                [*RAFTMFT, "status", "--wait", "ready", "--timeout", "120"],
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                env={**os.environ, "RAFTMFT_DATA_DIR": str(self.folder / name)},
+            )
+            for name in self.names
+        }
         try:
-            wait_for("an end of waiting", lambda: all(wait.poll() is not None for wait in waits.values())
-                     or any(node.poll() is not None for node in self.nodes.values()), 180)
+            wait_for(
+                "an end of waiting",
+                lambda: (
+                    all(wait.poll() is not None for wait in waits.values())
+                    or any(node.poll() is not None for node in self.nodes.values())
+                ),
+                180,
+            )
         finally:
             for wait in waits.values():
                 wait.kill()

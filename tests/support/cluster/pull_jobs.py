@@ -24,18 +24,24 @@ class Jobs:
 
     def call(self, method, path, body=None):
         return Client(self.cluster.node(self.cluster.running()[0])["data_dir"], None).call(
-            method, f"/api/v1/{path}", body)
+            method, f"/api/v1/{path}", body
+        )
 
     def add(self, name, partner, **fields):
         self.run("connection", "add", name, *partner.arguments)
-        self.call("POST", "jobs", {"name": name, "connection": name, "user": "demo", "to": f"/{name}",
-                                   "stable_for_s": 0, **fields})
+        self.call(
+            "POST",
+            "jobs",
+            {"name": name, "connection": name, "user": "demo", "to": f"/{name}", "stable_for_s": 0, **fields},
+        )
 
     def wait(self, name, what, condition):
         """Returns the job once it meets a condition."""
+
         def look():
             with suppress(RaftmftError):  # during an election
                 return condition(job := self.call("GET", f"jobs/{name}")) and job
+
         return wait_for(f"{name}: {what}", look, 300)
 
     def start(self, name):
@@ -55,7 +61,7 @@ class Jobs:
     def checkpoints(self):
         state = self.cluster.folder / self.cluster.running()[0] / "state/state.db"
         with closing(sqlite3.connect(f"file:{state}?mode=ro", uri=True)) as db:
-            return [size for size, in db.execute("SELECT size FROM resumable WHERE size > 0")]
+            return [size for (size,) in db.execute("SELECT size FROM resumable WHERE size > 0")]
 
 
 def digests(files):

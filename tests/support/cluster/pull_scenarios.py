@@ -58,8 +58,13 @@ class Scenario:
         self.seed, self.story = seed, []
         self._random = choose = random.Random(seed)
         self._server, times, mailbox, sizes = (options[seed % len(options)] for options in PERMANENT_HABITS)
-        self._habits = Habits(mailbox=mailbox, spends_on_open=choose.random() < 0.5, sizes=sizes, times=times,
-                              answers_per_s=choose.choice((1, 4, 1024)))
+        self._habits = Habits(
+            mailbox=mailbox,
+            spends_on_open=choose.random() < 0.5,
+            sizes=sizes,
+            times=times,
+            answers_per_s=choose.choice((1, 4, 1024)),
+        )
         self._outbox = Outbox(self._habits)
         self._settings = {"from": "out", "names": "*", "stable_for_s": choose.choice((0, 0, 1)), **choose.choice(AFTER)}
         self._known: dict[Offer, Knowledge] = {}
@@ -70,8 +75,10 @@ class Scenario:
 
     def play(self, jobs: Jobs, folder: Path) -> None:
         """Raises AssertionError at the first violation."""
-        self.story.append(f"{self._server}, {self._settings}, " + ", ".join(
-            f"{name}: {value}" for name, value in vars(self._habits).items()))
+        self.story.append(
+            f"{self._server}, {self._settings}, "
+            + ", ".join(f"{name}: {value}" for name, value in vars(self._habits).items())
+        )
         with polled(jobs, f"seed{self.seed}", self._outbox, self._server, **self._settings) as self._job:
             for number in range(ROUNDS):
                 self._act(is_first=not number)
@@ -82,9 +89,17 @@ class Scenario:
 
     # --- between polls ---------------------------------------------------------------------------
     def _act(self, *, is_first: bool) -> None:
-        chances = {self._respell: 0.25, self._change_patterns: 0.15, self._change_after: 0.2, self._acknowledge: 0.2,
-                   self._shift_times: 0.25, self._withdraw: 0.35, self._reuse_name: 0.6, self._repeat_delivery: 0.4,
-                   self._send_again: 0.3}
+        chances = {
+            self._respell: 0.25,
+            self._change_patterns: 0.15,
+            self._change_after: 0.2,
+            self._acknowledge: 0.2,
+            self._shift_times: 0.25,
+            self._withdraw: 0.35,
+            self._reuse_name: 0.6,
+            self._repeat_delivery: 0.4,
+            self._send_again: 0.3,
+        }
         for action, chance in chances.items():
             if not is_first and self._random.random() < chance:
                 action()
@@ -150,16 +165,26 @@ class Scenario:
 
     def _send_again(self) -> None:
         """The partner provides a file again that has not arrived."""
-        if offer := self._pick([offer for offer in self._latest() if offer.fate in (Fate.HANDED_OUT, Fate.WITHDRAWN)
-                                and not self._known[offer].is_stored and not self._known[offer].is_disguised]):
+        if offer := self._pick(
+            [
+                offer
+                for offer in self._latest()
+                if offer.fate in (Fate.HANDED_OUT, Fate.WITHDRAWN)
+                and not self._known[offer].is_stored
+                and not self._known[offer].is_disguised
+            ]
+        ):
             self.story.append(f"send {offer.name} again")
             self._outbox.restore(offer)
             self._known[offer].is_acknowledged = self._known[offer].was_wanted = False
 
     def _offer(self, name: str, content: bytes, mtime: int | None = None) -> None:
         offer = self._outbox.put(name, content, mtime=mtime, is_link=self._random.random() < 0.1)
-        self._known[offer] = Knowledge(blake3(content).hexdigest(), bool(self._lookalikes(offer, with_time=False)),
-                                       bool(self._lookalikes(offer, with_time=True)))
+        self._known[offer] = Knowledge(
+            blake3(content).hexdigest(),
+            bool(self._lookalikes(offer, with_time=False)),
+            bool(self._lookalikes(offer, with_time=True)),
+        )
         self.story.append(f"offer {self._describe(offer)}")
 
     def _choose_faults(self) -> None:
@@ -198,9 +223,11 @@ class Scenario:
         self._note_doubts()
         job = self._job.poll()
         lost, run = self._job.names_in_state("lost"), job["last_run"]
-        self.story.append(f"POLL: {job['state']}: {run['text']}; opened "
-                          f"{[one.name for one in self._known for _ in range(one.opens)]}, lost {lost}"
-                          + "".join(f"\n    {one['path']}: {one['reason']}" for one in run["failures"]))
+        self.story.append(
+            f"POLL: {job['state']}: {run['text']}; opened "
+            f"{[one.name for one in self._known for _ in range(one.opens)]}, lost {lost}"
+            + "".join(f"\n    {one['path']}: {one['reason']}" for one in run["failures"])
+        )
         self._rescued = self._job.names_in_state("held")
         self._check_stored()
         self._note_doubts()
@@ -273,8 +300,11 @@ class Scenario:
 
     def _check_end(self, folder: Path) -> None:
         # With a wrong size, other content under the same metadata is reported: it may be generated for each download.
-        left = [self._describe(offer) for offer in self._left_behind()
-                if self._habits.sizes == Sizes.EXACT or not self._known[offer].is_disguised]
+        left = [
+            self._describe(offer)
+            for offer in self._left_behind()
+            if self._habits.sizes == Sizes.EXACT or not self._known[offer].is_disguised
+        ]
         assert not self._rescued, f"all faults have ended, but these are only rescued: {self._rescued}"
         assert not left, f"all faults have ended, but these are not delivered: {left}"
         stored = sorted((_stem(name), content) for name, content in self._job.download(folder).items())
@@ -302,12 +332,17 @@ class Scenario:
     def _lookalikes(self, offer: Offer, *, with_time: bool) -> list[Offer]:
         """Returns the earlier files that a listing does not distinguish from this one, unless the job removed them."""
         size_of = self._outbox.size_of
-        return [one for one in self._known
-                if one.name == offer.name and one.fate != Fate.REMOVED and size_of(one) == size_of(offer)
-                and not (with_time and self._has_times and one.mtime != offer.mtime)]
+        return [
+            one
+            for one in self._known
+            if one.name == offer.name
+            and one.fate != Fate.REMOVED
+            and size_of(one) == size_of(offer)
+            and not (with_time and self._has_times and one.mtime != offer.mtime)
+        ]
 
     def _has_repetition(self, offer: Offer) -> bool:
-        later = self._outbox.offers[self._outbox.offers.index(offer) + 1:]
+        later = self._outbox.offers[self._outbox.offers.index(offer) + 1 :]
         return any((one.name, one.content) == (offer.name, offer.content) for one in later)
 
     def _is_selected(self, offer: Offer) -> bool:
@@ -317,8 +352,10 @@ class Scenario:
         return sum(len(offer.content) for offer, known in self._known.items() if known.is_stored)
 
     def _describe(self, offer: Offer) -> str:
-        return (f"{offer.name} (#{self._outbox.offers.index(offer)}, {'a link, ' * offer.is_link}{len(offer.content)} "
-                f"bytes, {self._known[offer].digest[:6]}, time {offer.mtime}, {offer.fate})")
+        return (
+            f"{offer.name} (#{self._outbox.offers.index(offer)}, {'a link, ' * offer.is_link}{len(offer.content)} "
+            f"bytes, {self._known[offer].digest[:6]}, time {offer.mtime}, {offer.fate})"
+        )
 
 
 def _stem(name: str) -> str:

@@ -88,7 +88,7 @@ class MixedCluster(Cluster):
         finally:
             creator.stop()
         self.about = creator.about
-        self.old_names = self.names[-self.old_members:]
+        self.old_names = self.names[-self.old_members :]
         self.restart(*self.names)
         self.settle()
         versions = {member["name"]: member["version"] for member in self.status()["members"]}
@@ -101,11 +101,18 @@ class MixedCluster(Cluster):
 
     def start_node(self, name: str, *options: str, **popen_options: Any) -> subprocess.Popen[bytes]:
         program = self.program_of(name)
-        return super().start_node(name, *options, cwd=program, env={**os.environ, "PYTHONPATH": str(program)},
-                                  **popen_options)
+        return super().start_node(
+            name, *options, cwd=program, env={**os.environ, "PYTHONPATH": str(program)}, **popen_options
+        )
 
 
 def add_old_members_option(parser: argparse.ArgumentParser) -> None:
     """Adds the option of a soak that sets `MixedCluster.old_members`."""
-    parser.add_argument("--old-members", type=int, default=0, choices=range(3), metavar="N",
-                        help=f"this many members, at most 2, run version {VERSIONS[LATEST]}")
+    parser.add_argument(
+        "--old-members",
+        type=int,
+        default=0,
+        choices=range(3),
+        metavar="N",
+        help=f"this many members, at most 2, run version {VERSIONS[LATEST]}",
+    )

@@ -40,8 +40,11 @@ def settle(running: Mapping[str, Path], *, copies: bool = True, limit_s: float =
                 for client in clients.values():
                     client.get("/api/v1/config")  # behind a read barrier
                 # Not the commit index: it counts the empty entry of a new leader, which no state machine applies.
-                committed = max(member["applied_index"] for client in clients.values()
-                                for member in client.get("/api/v1/status")["members"])
+                committed = max(
+                    member["applied_index"]
+                    for client in clients.values()
+                    for member in client.get("/api/v1/status")["members"]
+                )
             pending = _first_pending(clients, order, committed, copies)
         except RaftmftError as error:
             pending = str(error)

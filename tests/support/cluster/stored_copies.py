@@ -30,8 +30,10 @@ def full_chunks(path: Path) -> list[bytes]:
 
 def stored(cluster: Cluster) -> list[Counter[bytes]]:
     """The copies of full chunks in the segments of each node."""
-    return [Counter(chunk_id for _, ids in cluster.segments(name, full_chunks) for chunk_id in ids)
-            for name in cluster.names]
+    return [
+        Counter(chunk_id for _, ids in cluster.segments(name, full_chunks) for chunk_id in ids)
+        for name in cluster.names
+    ]
 
 
 def assert_added(cluster: Cluster, before: list[Counter[bytes]], count: int) -> None:
@@ -39,6 +41,7 @@ def assert_added(cluster: Cluster, before: list[Counter[bytes]], count: int) -> 
 
     An upload is acknowledged before its last copies have arrived, and `settle` does not wait for those.
     """
+
     def added() -> list[int]:
         return [(now - then).total() for now, then in zip(stored(cluster), before, strict=True)]
 

@@ -22,11 +22,35 @@ from pathlib import Path
 START_LIMIT_S = 60
 NOTIFY = "\0raftmft-notify"
 """An abstract address: each network namespace has its own."""
-OBEYED = {"Type", "User", "ExecStart", "StateDirectory", "StateDirectoryMode", "LogsDirectory", "LogsDirectoryMode",
-          "TimeoutStopSec", "Restart", "RestartSec", "RestartPreventExitStatus", "LimitNOFILE", "AmbientCapabilities",
-          "CapabilityBoundingSet", "NoNewPrivileges"}
-PASSED_OVER = {"ExecReload", "TimeoutStartSec", "KillMode", "PrivateTmp", "ProtectHome", "ProtectSystem",
-               "WatchdogSec", "WatchdogSignal", "TimeoutAbortSec", "LimitCORE"}
+OBEYED = {
+    "Type",
+    "User",
+    "ExecStart",
+    "StateDirectory",
+    "StateDirectoryMode",
+    "LogsDirectory",
+    "LogsDirectoryMode",
+    "TimeoutStopSec",
+    "Restart",
+    "RestartSec",
+    "RestartPreventExitStatus",
+    "LimitNOFILE",
+    "AmbientCapabilities",
+    "CapabilityBoundingSet",
+    "NoNewPrivileges",
+}
+PASSED_OVER = {
+    "ExecReload",
+    "TimeoutStartSec",
+    "KillMode",
+    "PrivateTmp",
+    "ProtectHome",
+    "ProtectSystem",
+    "WatchdogSec",
+    "WatchdogSignal",
+    "TimeoutAbortSec",
+    "LimitCORE",
+}
 
 
 def read_unit(name: str) -> configparser.SectionProxy:
@@ -106,12 +130,29 @@ class Keeper:
         user, ambient = self.service["User"], capabilities(self.service["AmbientCapabilities"])
         with open(f"/var/lib/{self.name}.log", "ab") as log:
             process = subprocess.Popen(
-                ["setpriv", "--reuid", user, "--regid", user, "--init-groups", "--no-new-privs",
-                 "--inh-caps", ambient, "--ambient-caps", ambient,
-                 "--bounding-set", capabilities(self.service["CapabilityBoundingSet"]),
-                 *shlex.split(self.service["ExecStart"])], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                start_new_session=True, cwd="/",
-                env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "NOTIFY_SOCKET": "@" + NOTIFY[1:]})
+                [
+                    "setpriv",
+                    "--reuid",
+                    user,
+                    "--regid",
+                    user,
+                    "--init-groups",
+                    "--no-new-privs",
+                    "--inh-caps",
+                    ambient,
+                    "--ambient-caps",
+                    ambient,
+                    "--bounding-set",
+                    capabilities(self.service["CapabilityBoundingSet"]),
+                    *shlex.split(self.service["ExecStart"]),
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                cwd="/",
+                env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "NOTIFY_SOCKET": "@" + NOTIFY[1:]},
+            )
         kill_at = None
         while process.poll() is None:
             if self.is_stopping and kill_at is None:

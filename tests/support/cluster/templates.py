@@ -57,7 +57,12 @@ class ForkedCluster(Cluster):
             process = forked.popen(
                 [*RAFTMFT, "node", *options, "--data-dir", data_dir],
                 prelude=self.prelude + injection.prelude(data_dir, self.timings),
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, **popen_options)
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                **popen_options,
+            )
         self.restarted.append(process)
         return process
 

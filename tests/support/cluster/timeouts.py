@@ -10,14 +10,19 @@ from tests.support.cluster.injection import Timings
 from tests.support.suite import forked
 
 STEADY_LEADER: Timings = {
-    "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
-    "raft.timing.Timing.step_down_s": 2.9}
+    "raft.timing.Timing.election_min_s": 2.0,
+    "raft.timing.Timing.election_max_s": 3.0,
+    "raft.timing.Timing.step_down_s": 2.9,
+}
 """For tests that compare terms and kill no leader: a pause of a busy machine causes no election."""
 STEADY_GOSSIP: Timings = {"coordination.swim.Timing.suspicion_s": 30.0}
 """For tests in which no member fails: a pause of a busy machine declares nobody dead."""
 STEADY_COPIES: Timings = {
-    **STEADY_GOSSIP, "cluster.replicator.PutTimings.chain_patience_s": 30.0,
-    "cluster.replicator.PutTimings.stall_s": 30.0, "cluster.repairer.SETTLE_S": 10.0}
+    **STEADY_GOSSIP,
+    "cluster.replicator.PutTimings.chain_patience_s": 30.0,
+    "cluster.replicator.PutTimings.stall_s": 30.0,
+    "cluster.repairer.SETTLE_S": 10.0,
+}
 """For tests that count copies. If a member pauses, a chunk that it should forward is also sent directly, and a chunk
 that is on its way to it is also fetched by its repairer. Both copies are then stored.
 """
@@ -31,8 +36,13 @@ def run_with(timings: Timings, *words: Any) -> subprocess.CompletedProcess[bytes
 
 def run_after(prelude: str, *words: Any) -> subprocess.CompletedProcess[bytes]:
     """Runs a raftmft command to its end, in a process that first runs this Python code."""
-    with forked.popen([*forked.RAFTMFT, *words], prelude=prelude, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                      stderr=subprocess.PIPE) as process:
+    with forked.popen(
+        [*forked.RAFTMFT, *words],
+        prelude=prelude,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as process:
         try:
             stdout, stderr = process.communicate(timeout=180)
         finally:

@@ -35,8 +35,9 @@ class ReleasedCluster(ForkedCluster):
 def needs_release(commit):
     if not is_in_history(commit):
         return pytest.mark.skip(reason="the git history of the releases is missing")
-    return pytest.mark.skipif(not all(folder.is_dir() for folder in libraries_of(commit)),
-                              reason="the libraries of the releases are missing")
+    return pytest.mark.skipif(
+        not all(folder.is_dir() for folder in libraries_of(commit)), reason="the libraries of the releases are missing"
+    )
 
 
 @pytest.fixture

@@ -47,8 +47,14 @@ class Session:
 
     def __init__(self, cluster: Cluster, node: str, timeout_s: float) -> None:
         self._timeout_s = timeout_s
-        self._process = subprocess.Popen(cluster.sftp_command(node), stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                         stderr=subprocess.STDOUT, bufsize=0, env=os.environ | OPENSSH_ALLOCATOR)
+        self._process = subprocess.Popen(
+            cluster.sftp_command(node),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            bufsize=0,
+            env=os.environ | OPENSSH_ALLOCATOR,
+        )
         self._output = select.poll()
         self._output.register(self._process.stdout, select.POLLIN)
 

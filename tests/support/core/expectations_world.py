@@ -70,7 +70,8 @@ class Expecting(Ruled):
         session = session or self.bob
         value = self.ok(c.OpenRead(session, path(name)))
         return lambda read=value["size"]: c.ReadReport(
-            ((session, value["open"], read, value["size"], "closed", ((0, read),)),))
+            ((session, value["open"], read, value["size"], "closed", ((0, read),)),)
+        )
 
     def download(self, name, session=None):
         self.ok(self.open_read(name, session)())
@@ -80,8 +81,10 @@ class Expecting(Ruled):
 
     def misses(self):
         """The day of the month and the state of each miss, oldest first."""
-        return [f"{datetime.fromtimestamp(miss.deadline_ms / 1000, UTC):%d} {miss.state}"
-                for miss in self.machine.expectations.history.page()[::-1]]
+        return [
+            f"{datetime.fromtimestamp(miss.deadline_ms / 1000, UTC):%d} {miss.state}"
+            for miss in self.machine.expectations.history.page()[::-1]
+        ]
 
     def last_miss(self):
         return self.machine.expectations.history.page()[0]

@@ -27,24 +27,41 @@ class Linking(Ruled):
             self.put(self.ann, name, BIG)
 
     def creation(self, name, kind="share", days=1, session=None, **terms):
-        return c.ShareLinkCreate(session or self.ann, kind, path(name), f"hash {self.index}",
-                                 self.now_ms + days * DAY_MS, **terms)
+        return c.ShareLinkCreate(
+            session or self.ann, kind, path(name), f"hash {self.index}", self.now_ms + days * DAY_MS, **terms
+        )
 
     def link(self, *arguments, **terms):
         return self.ok(self.creation(*arguments, **terms))["id"]
 
     def sending(self, name, *to, kind="share", names=(), **terms):
         recipients = tuple(c.Addressee(email, f"hash {self.index} {email}", b"sealed") for email in to)
-        return c.ShareLinkSend(self.ann, kind, path(name), f"hash {self.index}", self.now_ms + DAY_MS,
-                               recipients=recipients, names=tuple(name.encode() for name in names), **terms)
+        return c.ShareLinkSend(
+            self.ann,
+            kind,
+            path(name),
+            f"hash {self.index}",
+            self.now_ms + DAY_MS,
+            recipients=recipients,
+            names=tuple(name.encode() for name in names),
+            **terms,
+        )
 
     def send(self, *arguments, **terms):
         return self.ok(self.sending(*arguments, **terms))["id"]
 
     def arrival(self, link, address=HERE, member="id-n1", user="ann", visitor="", **who):
         login = partial(c.VisitorLogin, visitor=visitor, **who) if visitor else c.ProtocolLogin
-        return login(member, self.machine.members.epoch(member), user, address, method_of(link, ""),
-                     self.machine.users.get(user).credential, protocol="https", source=f"link:{link}")
+        return login(
+            member,
+            self.machine.members.epoch(member),
+            user,
+            address,
+            method_of(link, ""),
+            self.machine.users.get(user).credential,
+            protocol="https",
+            source=f"link:{link}",
+        )
 
     def visit(self, link, address=HERE, member="id-n1", visitor="", **who):
         return self.ok(self.arrival(link, address, member, visitor=visitor or address, **who))["session"]
@@ -60,8 +77,13 @@ class Linking(Ruled):
     @property
     def answers(self):
         machine = self.machine
-        return Answers(machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones,
-                       machine.share_links.visitors.principal_of)
+        return Answers(
+            machine.namespace,
+            machine.uploads,
+            machine.inspection.pending,
+            machine.tombstones,
+            machine.share_links.visitors.principal_of,
+        )
 
     def sees(self, session, name, follow=True):
         found = self.answers.stat("ann", names.Stat(session, path(name), follow, []), self.now_ms)

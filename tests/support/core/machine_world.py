@@ -21,7 +21,8 @@ from tests.support.suite import databases, first_raise
 HOUR_MS = 3_600_000
 MEMBERS = tuple(
     c.MemberSpec(f"id-{name}", name, "127.0.0.1", 7400 + i, 7400 + i, 2222 + i, f"{i:064x}")
-    for i, name in enumerate(("n1", "n2", "n3")))
+    for i, name in enumerate(("n1", "n2", "n3"))
+)
 BOOTSTRAP = c.Bootstrap("test", "c0ffee", MEMBERS, "ssh-ed25519 AAAA host", b"sealed host", b"sealed ca")
 
 
@@ -79,8 +80,9 @@ class World:
             other.machine._reload()
         return other
 
-    def apply(self, command: c.Command, *, identity: c.CommandId | None = None, acked_below: int = 0,
-              after: int = 0) -> Outcome:
+    def apply(
+        self, command: c.Command, *, identity: c.CommandId | None = None, acked_below: int = 0, after: int = 0
+    ) -> Outcome:
         """One entry in its own batch."""
         self.index += 1
         entry = Entry(self.index, self.now_ms, c.Envelope(command, identity, acked_below, after))
@@ -173,9 +175,12 @@ class World:
     def labels(self, position: int) -> list[str]:
         """Describes the references to content at a position."""
         browser = self.machine.browser
-        return [str(browser.label(reference))
-                for at, manifest in browser.contents.manifests_since(position - 1, 1) if at == position
-                for reference in browser.contents.references(at, manifest, 100)]
+        return [
+            str(browser.label(reference))
+            for at, manifest in browser.contents.manifests_since(position - 1, 1)
+            if at == position
+            for reference in browser.contents.references(at, manifest, 100)
+        ]
 
     def kinds(self, **filters: Any) -> list[str]:
         """The kinds of the audit records that fit."""

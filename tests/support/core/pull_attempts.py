@@ -53,6 +53,7 @@ class Server:
         def before(now, path):
             if now == operation and name in (None, path.decode().removeprefix("out/")):
                 raise error
+
         self.before = before
 
     def heal(self):
@@ -71,15 +72,21 @@ class Server:
     async def entries(self, directory, limit, on_truncated=None):
         self._begin("list", directory)
         directory = self._key(directory)
-        below = {path[len(directory) + 1:]: file for path, file in self.files.items()
-                 if path.startswith(directory + b"/")}
-        entries = [*(Entry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
-                     for name, (data, mtime) in below.items() if b"/" not in name),
-                   *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name}]
+        below = {
+            path[len(directory) + 1 :]: file for path, file in self.files.items() if path.startswith(directory + b"/")
+        }
+        entries = [
+            *(
+                Entry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
+                for name, (data, mtime) in below.items()
+                if b"/" not in name
+            ),
+            *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name},
+        ]
         entries += self.others * (directory == b"out")
         if len(entries) > self.max_entries:
             on_truncated("the listing is truncated")
-        return entries[:self.max_entries]
+        return entries[: self.max_entries]
 
     async def fetch(self, file, offer, open_session, known, times):
         w = self.w
@@ -92,8 +99,9 @@ class Server:
             w.ok(c.ResumableDelete(w.session, offer.key, False))
             return Fetched("", "", True, is_there, not is_there, digest)
         fields = (w.session, outcome.value["upload"], content(len(data)), w.placement, digest, c.Attrs())
-        outcome = w.apply(c.Publish(*fields) if self.verdict is None else
-                          c.ScreenedPublish(*fields, 0, False, self.verdict))
+        outcome = w.apply(
+            c.Publish(*fields) if self.verdict is None else c.ScreenedPublish(*fields, 0, False, self.verdict)
+        )
         if not outcome.ok:
             return _refusal(outcome)._replace(was_opened=True)
         refusal = outcome.value.get("refused", "")
@@ -154,9 +162,19 @@ class Running(Pulling):
 
     def poll(self, is_manual=False):
         """Performs a run, or the next attempt of an unfinished one, and returns its report."""
+
         async def perform():
-            self.latest = attempt.Attempt(self.machine, self, self.job, self.machine.pulls.run(self.run), self.server,
-                                          None, Progress(), None, self.job_index)
+            self.latest = attempt.Attempt(
+                self.machine,
+                self,
+                self.job,
+                self.machine.pulls.run(self.run),
+                self.server,
+                None,
+                Progress(),
+                None,
+                self.job_index,
+            )
             await self.latest.perform()
 
         if self.machine.pulls.unfinished(self.job.id) is None:
@@ -177,8 +195,14 @@ class Running(Pulling):
 
     def listing(self):
         selection = trio.run(self.directories().selection)
-        return trio.run(moving_times.list_job, self.server, self.machine.pulls, self.job, selection,
-                        clock=MockClock(autojump_threshold=0))
+        return trio.run(
+            moving_times.list_job,
+            self.server,
+            self.machine.pulls,
+            self.job,
+            selection,
+            clock=MockClock(autojump_threshold=0),
+        )
 
     def plan(self, limit=100):
         return trio.run(dry_run, self.machine, self.job, self.listing(), self.directories(), limit)
@@ -194,8 +218,10 @@ class Running(Pulling):
 
     def states(self):
         """Returns the name and the state of each record."""
-        return sorted((record.path.rpartition(b"/")[2].decode(), record.state)
-                      for record in self.machine.pulls.files(self.job.id, limit=1000))
+        return sorted(
+            (record.path.rpartition(b"/")[2].decode(), record.state)
+            for record in self.machine.pulls.files(self.job.id, limit=1000)
+        )
 
     def stored_names(self, directory="f"):
         return sorted(self.sizes(directory))

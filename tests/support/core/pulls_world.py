@@ -60,12 +60,23 @@ class Pulling(Indexed):
         return c.ResumableCreate(self.session, self.spec(file), True)
 
     def putting(self, file):
-        return c.ResumablePut(self.session, self.spec(file), content(file.size) if file.size else EMPTY,
-                              bytes(file.size), digest(file.size))
+        return c.ResumablePut(
+            self.session,
+            self.spec(file),
+            content(file.size) if file.size else EMPTY,
+            bytes(file.size),
+            digest(file.size),
+        )
 
     def publishing(self, file, upload=None, verdict=None):
-        fields = (self.session, upload or self.ok(self.creating(file))["upload"], content(file.size), self.placement,
-                  digest(file.size), c.Attrs())
+        fields = (
+            self.session,
+            upload or self.ok(self.creating(file))["upload"],
+            content(file.size),
+            self.placement,
+            digest(file.size),
+            c.Attrs(),
+        )
         return c.Publish(*fields) if verdict is None else c.ScreenedPublish(*fields, 0, False, verdict)
 
     def take(self, file, **options):

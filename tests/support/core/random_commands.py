@@ -15,18 +15,75 @@ from tests.support.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World,
 USERS = ("ann", "bob")
 NAMES = (b"a", b"b", b"\xff", b"d")
 TARGETS = (b"a", b"/b", b"d", b"d/a", b"../a", b"/d/..", b"nowhere/x", b"./d//b", b"/")
-OPERATIONS = ("user", "set", "key", "remove user", "boot", "expire", "login", "logout", "refused", "open", "read end",
-              "begin", "checkpoint", "publish", "end", "mkdir", "rmdir", "remove", "rename", "setstat", "symlink",
-              "link", "copy", "record", "noop", "time", "retry", "config", "ban", "token", "kill", "ca")
-CONFIG = (("replicas", "2"), ("replicas", ""), ("login.limit_s", "7"), ("proxy.trusted", "10.0.0.0/8"),
-          ("replicas", "99"), ("audit.opens", "relaxed"), ("audit.opens", "strict"))
+OPERATIONS = (
+    "user",
+    "set",
+    "key",
+    "remove user",
+    "boot",
+    "expire",
+    "login",
+    "logout",
+    "refused",
+    "open",
+    "read end",
+    "begin",
+    "checkpoint",
+    "publish",
+    "end",
+    "mkdir",
+    "rmdir",
+    "remove",
+    "rename",
+    "setstat",
+    "symlink",
+    "link",
+    "copy",
+    "record",
+    "noop",
+    "time",
+    "retry",
+    "config",
+    "ban",
+    "token",
+    "kill",
+    "ca",
+)
+CONFIG = (
+    ("replicas", "2"),
+    ("replicas", ""),
+    ("login.limit_s", "7"),
+    ("proxy.trusted", "10.0.0.0/8"),
+    ("replicas", "99"),
+    ("audit.opens", "relaxed"),
+    ("audit.opens", "strict"),
+)
 DISRUPTIVE = ("ban", "kill", "remove user", "boot", "expire", "logout", "set")
 # Uploads and names are most of the machine: they are drawn more often.
-WEIGHTED = OPERATIONS + (
-    "begin", "checkpoint", "publish", "end", "mkdir", "rename", "remove", "open", "rmdir", "setstat", "symlink",
-    "link", "copy") * 3
-STEPS = st.lists(st.tuples(st.sampled_from(WEIGHTED), st.integers(0, 999), st.integers(0, 999), st.booleans()),
-                 min_size=5, max_size=70)
+WEIGHTED = (
+    OPERATIONS
+    + (
+        "begin",
+        "checkpoint",
+        "publish",
+        "end",
+        "mkdir",
+        "rename",
+        "remove",
+        "open",
+        "rmdir",
+        "setstat",
+        "symlink",
+        "link",
+        "copy",
+    )
+    * 3
+)
+STEPS = st.lists(
+    st.tuples(st.sampled_from(WEIGHTED), st.integers(0, 999), st.integers(0, 999), st.booleans()),
+    min_size=5,
+    max_size=70,
+)
 
 
 class Author:
@@ -122,8 +179,12 @@ class Author:
             case "set":
                 return c.UserSet(user, enabled=b % 3 > 0, quota_bytes=b * 5 if flag else None)
             case "key":
-                return c.UserKeyAdd(user, with_limits(
-                    key_line(b % 4), "192.0.2.0/29" if flag else None, world.now_ms + b * 1000 if b % 3 else None))
+                return c.UserKeyAdd(
+                    user,
+                    with_limits(
+                        key_line(b % 4), "192.0.2.0/29" if flag else None, world.now_ms + b * 1000 if b % 3 else None
+                    ),
+                )
             case "remove user":
                 return c.UserRemove(user) if b % 2 == 0 else c.UserKeyRemove(user, "SHA256:none")
             case "boot":
@@ -132,9 +193,15 @@ class Author:
                 return c.ExpireMember(member, world.machine.members.epoch(member) - (b % 3 == 0))
             case "login":
                 row = world.machine.users.get(user)
-                return c.Login(member, world.machine.members.epoch(member), user, "192.0.2.7", "publickey",
-                               (row.credential if row else 1) + (b % 16 == 0),
-                               base64.b64decode(key_line(b % 4).split()[1]) if b % 4 == 0 else None)
+                return c.Login(
+                    member,
+                    world.machine.members.epoch(member),
+                    user,
+                    "192.0.2.7",
+                    "publickey",
+                    (row.credential if row else 1) + (b % 16 == 0),
+                    base64.b64decode(key_line(b % 4).split()[1]) if b % 4 == 0 else None,
+                )
             case "logout":
                 return c.Logout(session, ("closed", "killed")[b % 2])
             case "refused":
@@ -149,14 +216,30 @@ class Author:
                 number = world.machine.opens.recorded(member) + a % 3
                 if flag:
                     self.opens.append((session, -number))
-                return c.RecordOpens(member, ((
-                    number, session, who.user, who.address, value["file"], value["version"], where, value["size"],
-                    value["digest"], world.index + (b % 16 == 0)),), world.index)
+                return c.RecordOpens(
+                    member,
+                    (
+                        (
+                            number,
+                            session,
+                            who.user,
+                            who.address,
+                            value["file"],
+                            value["version"],
+                            where,
+                            value["size"],
+                            value["digest"],
+                            world.index + (b % 16 == 0),
+                        ),
+                    ),
+                    world.index,
+                )
             case "read end":
                 return c.ReadEnd(tuple((s, o, b, flag) for s, o in self.opens[-3:]))
             case "begin":
-                return c.BeginUpload(session, one, create=a % 6 > 0, truncate=flag, exclusive=a % 8 == 0,
-                                     append=b % 3 == 0)
+                return c.BeginUpload(
+                    session, one, create=a % 6 > 0, truncate=flag, exclusive=a % 8 == 0, append=b % 3 == 0
+                )
             case "checkpoint":
                 return c.Checkpoint(*upload, manifest, placement)
             case "publish":
@@ -189,8 +272,9 @@ class Author:
                 return c.SessionKill(session, "op")
             case "ca":
                 what = f"serial {b % 4}"
-                return (c.UserCaAdd(user, key_line(b % 4)), c.UserCaRemove(user),
-                        c.UserCaRevoke(user, what, flag))[min(b % 5, 2)]
+                return (c.UserCaAdd(user, key_line(b % 4)), c.UserCaRemove(user), c.UserCaRevoke(user, what, flag))[
+                    min(b % 5, 2)
+                ]
             case "token":
                 return c.AdminTokenAdd(user, "viewer", f"{b % 5:064x}") if flag else c.AdminTokenRemove(user)
             case _:
@@ -200,4 +284,5 @@ class Author:
     def path(number: int) -> c.Path:
         name, other = NAMES[number // 8 % 4], NAMES[number // 32 % 4]
         return ((name,), (name,), (name,), (b"d", name), (b"d", name), (name, other), (b"d", name, other), (name,))[
-            number % 8]
+            number % 8
+        ]

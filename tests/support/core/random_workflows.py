@@ -54,8 +54,9 @@ class Play:
     def close(self, goes_on=False):
         upload, verdict = self.dice.choice(self.uploads), self._verdict() if self._flag() else Verdict()
         size = self.w.index if self.dice.random() < 0.8 else 0
-        self._do(ScreenedPublish(self.w.ann, upload, content(size), self.w.placement, "d", c.Attrs(), 0,
-                                 goes_on, verdict))
+        self._do(
+            ScreenedPublish(self.w.ann, upload, content(size), self.w.placement, "d", c.Attrs(), 0, goes_on, verdict)
+        )
         if not goes_on:
             self._do(c.EndUpload(self.w.ann, upload, False))
             self.uploads.remove(upload)
@@ -76,9 +77,17 @@ class Play:
 
     def tidy(self):
         name, directory = self._name()[0], self._name(("d",))[0]
-        self._do(self.dice.choice((
-            c.Remove(self.w.ann, name), c.Link(self.w.ann, self._name()[0], name), c.Rmdir(self.w.ann, directory),
-            c.Mkdir(self.w.ann, directory), c.SetStat(self.w.ann, name, c.Attrs(mode=0o600)))))
+        self._do(
+            self.dice.choice(
+                (
+                    c.Remove(self.w.ann, name),
+                    c.Link(self.w.ann, self._name()[0], name),
+                    c.Rmdir(self.w.ann, directory),
+                    c.Mkdir(self.w.ann, directory),
+                    c.SetStat(self.w.ann, name, c.Attrs(mode=0o600)),
+                )
+            )
+        )
 
     def judge(self):
         held = self.dice.choice(self.w.machine.inspection.pending.page(100)).id
@@ -87,8 +96,9 @@ class Play:
     def act(self):
         event = self.dice.choice(self.w.machine.events.page(state="waiting", limit=4))
         verb = self.dice.choice(("copy", "move", "delete"))
-        self._do(EventAction(event.id, event.turn, verb, self._name()[1], self.dice.choice(EXISTS),
-                             verdict=self._verdict()))
+        self._do(
+            EventAction(event.id, event.turn, verb, self._name()[1], self.dice.choice(EXISTS), verdict=self._verdict())
+        )
 
     def give_up(self):
         event = self.dice.choice(self.w.machine.events.page())
@@ -107,5 +117,17 @@ class Play:
         self.w.wait(600)
 
 
-MOVES = {Play.put: 8, Play.begin: 1, Play.close: 1, Play.sync: 1, Play.rename: 3, Play.tidy: 4, Play.judge: 1,
-         Play.act: 4, Play.give_up: 1, Play.restore: 3, Play.hold: 0.5, Play.wait: 2}
+MOVES = {
+    Play.put: 8,
+    Play.begin: 1,
+    Play.close: 1,
+    Play.sync: 1,
+    Play.rename: 3,
+    Play.tidy: 4,
+    Play.judge: 1,
+    Play.act: 4,
+    Play.give_up: 1,
+    Play.restore: 3,
+    Play.hold: 0.5,
+    Play.wait: 2,
+}

@@ -28,17 +28,24 @@ Step = Callable[[], object]
 
 def tables_with_manifests(db: sqlite3.Connection) -> set[str]:
     """Tables with a column that may hold chunk ids, judged by the schema alone. The log only mirrors the others."""
-    return {table for table, column, kind in db.execute(
-        "SELECT m.name, c.name, c.type FROM sqlite_master m, pragma_table_info(m.name) c WHERE m.type = 'table' "
-        "AND m.name != 'reference_log'")
-        if column.endswith("depth") or (kind == "BLOB" and any(
-            word in column for word in ("ids", "manifest", "chunk", "content")))}
+    return {
+        table
+        for table, column, kind in db.execute(
+            "SELECT m.name, c.name, c.type FROM sqlite_master m, pragma_table_info(m.name) c WHERE m.type = 'table' "
+            "AND m.name != 'reference_log'"
+        )
+        if column.endswith("depth")
+        or (kind == "BLOB" and any(word in column for word in ("ids", "manifest", "chunk", "content")))
+    }
 
 
 def referenced(db: sqlite3.Connection) -> dict[bytes, str]:
     """Maps the ids of every manifest to one of its tables, without using the registry."""
-    return {ids: table for table in sorted(tables_with_manifests(db))
-            for ids, in db.execute(f"SELECT ids FROM {table} WHERE ids != x''")}
+    return {
+        ids: table
+        for table in sorted(tables_with_manifests(db))
+        for (ids,) in db.execute(f"SELECT ids FROM {table} WHERE ids != x''")
+    }
 
 
 class Scenes:
@@ -47,22 +54,40 @@ class Scenes:
     Each method in `all` leaves content that only one kind references, and returns a step that moves or frees it.
     """
 
-    def __init__(self, machine: Machine, member: str, ok: Callable[[c.Command], dict[str, Any]],
-                 store: Callable[[], Manifest]) -> None:
+    def __init__(
+        self, machine: Machine, member: str, ok: Callable[[c.Command], dict[str, Any]], store: Callable[[], Manifest]
+    ) -> None:
         self.machine, self.member, self.ok, self.store = machine, member, ok, store
         self.sessions = {}
         for user in USERS:
             ok(c.UserAdd(user))
-            self.sessions[user] = ok(c.Login(member, machine.members.epoch(member), user, "192.0.2.1:5000",
-                                             "publickey", machine.users.get(user).credential))["session"]
+            self.sessions[user] = ok(
+                c.Login(
+                    member,
+                    machine.members.epoch(member),
+                    user,
+                    "192.0.2.1:5000",
+                    "publickey",
+                    machine.users.get(user).credential,
+                )
+            )["session"]
         ok(RetentionSet("/kept", versions=1, trash_s=86_400))
         for name, on, user, more in (("pass", "upload", "ruled", {}), ("scan", "inspect", "scanned", {"hold": True})):
             spec = {**READ_HERE, "on": [on], "users": [user], "actions": [{"line": "one"}, {"line": "two"}], **more}
             ok(RuleSet(name, json.dumps(spec), 0))
         self.all: dict[str, Callable[[str], Step]] = {
-            "file": self.file, "held": self.held, "removed": self.removed, "partial": self.partial,
-            "source": self.source, "version": self.version, "trash": self.trash, "event": self.event,
-            "result": self.result, "tombstone": self.tombstone, "audit-pack": self.audit_pack}
+            "file": self.file,
+            "held": self.held,
+            "removed": self.removed,
+            "partial": self.partial,
+            "source": self.source,
+            "version": self.version,
+            "trash": self.trash,
+            "event": self.event,
+            "result": self.result,
+            "tombstone": self.tombstone,
+            "audit-pack": self.audit_pack,
+        }
         if machine.settings.level >= RELEASE_0_5:
             self.all["as2-evidence"] = self.as2_evidence
 
@@ -102,8 +127,11 @@ class Scenes:
         return lambda: self.remove("plain", name)
 
     def held(self, name: str) -> Step:
-        self.ok(ScreenedPublish(*self.begin("scanned", name), self.store(), self.placement, "d", c.Attrs(), 0, False,
-                                Verdict()))
+        self.ok(
+            ScreenedPublish(
+                *self.begin("scanned", name), self.store(), self.placement, "d", c.Attrs(), 0, False, Verdict()
+            )
+        )
         number = self.machine.applied
         return lambda: self.ok(HeldDecide(number, True))
 
@@ -122,9 +150,18 @@ class Scenes:
         """A file that an FTP upload in blocks is replacing, until its second block fails."""
         self.put("plain", name)
         self.ok(c.Arrange(encode([Change("set", "user", "plain", {"protocols": "sftp,ftps"})]), ""))
-        session = self.ok(c.FtpLogin(self.member, self.machine.members.epoch(self.member), "plain", "192.0.2.1:5000",
-                                     "password", self.machine.users.get("plain").credential, protocol="ftps",
-                                     is_tls=True))["session"]
+        session = self.ok(
+            c.FtpLogin(
+                self.member,
+                self.machine.members.epoch(self.member),
+                "plain",
+                "192.0.2.1:5000",
+                "password",
+                self.machine.users.get("plain").credential,
+                protocol="ftps",
+                is_tls=True,
+            )
+        )["session"]
         upload = self.ok(c.BeginUpload(session, (name.encode(),), truncate=True, append=True))["upload"]
         self.ok(c.Publish(session, upload, self.store(), self.placement, "d"))
         self.ok(c.BeginUpload(session, (name.encode(),)))
@@ -202,8 +239,22 @@ class Scenes:
     def as2_message(self, name: str, partner: str = "acme") -> int:
         """Sends a new file, and returns the message's id."""
         event = self.machine.events.get(self.new_event(name))
-        sent = self.ok(c.As2Sending(event.id, event.turn, event.member, 0, partner, "US", "THEM", f"{name}@us", "mic",
-                                    name, "signed", Proof(name.encode())))
+        sent = self.ok(
+            c.As2Sending(
+                event.id,
+                event.turn,
+                event.member,
+                0,
+                partner,
+                "US",
+                "THEM",
+                f"{name}@us",
+                "mic",
+                name,
+                "signed",
+                Proof(name.encode()),
+            )
+        )
         self.finish(event.id)
         self.finish(event.id)
         return sent["message"]

@@ -64,8 +64,16 @@ def change_accounts(w):
     w.ok(change("set user bob", max_sessions=2))
     member = "id-n1"
     for _ in range(3):
-        w.apply(c.Login(member, w.machine.members.epoch(member), "bob", "192.0.2.1:5000", "password",
-                        w.machine.users.get("bob").credential))
+        w.apply(
+            c.Login(
+                member,
+                w.machine.members.epoch(member),
+                "bob",
+                "192.0.2.1:5000",
+                "password",
+                w.machine.users.get("bob").credential,
+            )
+        )
     w.ok(c.LoginRefused(member, (("192.0.2.1:5000", "bob", "wrong password", 2),)))
     w.apply(c.UserTotp("bob", b"sealed"))
     w.ok(c.UserSet("bob", password_hash="", enabled=False))
@@ -101,8 +109,9 @@ def assert_same_replay(commit, worlds, folder):
         entries = [(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries]
         logs.append((entries, list(w.digests)))
     unpack(commit, folder)
-    replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder,
-                              stdout=subprocess.PIPE, check=True)
+    replayed = subprocess.run(
+        [sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder, stdout=subprocess.PIPE, check=True
+    )
     for w, (outcomes, digests) in zip(worlds, msgpack.unpackb(replayed.stdout), strict=True):
         for entry, ours, theirs in zip(w.entries, w.outcomes, outcomes, strict=True):
             assert ours == theirs, entry
@@ -118,9 +127,17 @@ class OldPlay(Play):
 
     def act(self):
         event = self.dice.choice(self.w.machine.events.page(state="waiting", limit=4))
-        self._do(self.dice.choice((EventStep(event.id, event.turn, "later", 10**8), *(
-            EventFile(event.id, event.turn, verb, self._name()[1], self._flag())
-            for verb in ("copy", "move", "move", "delete")))))
+        self._do(
+            self.dice.choice(
+                (
+                    EventStep(event.id, event.turn, "later", 10**8),
+                    *(
+                        EventFile(event.id, event.turn, verb, self._name()[1], self._flag())
+                        for verb in ("copy", "move", "move", "delete")
+                    ),
+                )
+            )
+        )
 
     def finish(self):
         source, target = (path(f"f/{self.dice.choice(NAMES)}") for _ in range(2))

@@ -28,8 +28,11 @@ class Ruled(Keeps):
         return ["{event} {file} {size}".format(**event.facts) for event in self.machine.events.page(rule=rule)][::-1]
 
     def due(self, after_ms=0, rule="r"):
-        return sorted(number for member in ("id-n1", "id-n2", "id-n3")
-                      for number in self.machine.events.due(member, rule, self.now_ms + after_ms, 100))
+        return sorted(
+            number
+            for member in ("id-n1", "id-n2", "id-n3")
+            for number in self.machine.events.due(member, rule, self.now_ms + after_ms, 100)
+        )
 
     def action(self, number, verb, target="", **fields):
         return EventAction(number, self.machine.events.get(number).turn, verb, target, **fields)
@@ -50,5 +53,8 @@ class Ruled(Keeps):
 
     def sizes(self, directory):
         """{name: size}, as bob sees them."""
-        return {name.decode(): self.stat(f"{directory}/{name.decode()}", "bob")["size"]
-                for name in self.names(directory, "bob") if name != b"d"}
+        return {
+            name.decode(): self.stat(f"{directory}/{name.decode()}", "bob")["size"]
+            for name in self.names(directory, "bob")
+            if name != b"d"
+        }

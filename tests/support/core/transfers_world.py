@@ -68,8 +68,10 @@ class Indexed(Ruled):
     def story(self, transfer):
         """ "STEP LOCATION" of each step, with the state unless it is ok, and then the current locations."""
         timeline = self.timeline(transfer)
-        return [*(f"{step.step} {step.location} {step.state}".removesuffix(" ok") for step in timeline.steps),
-                timeline.locations]
+        return [
+            *(f"{step.step} {step.location} {step.state}".removesuffix(" ok") for step in timeline.steps),
+            timeline.locations,
+        ]
 
     # --- what clients and rules do -------------------------------------------------------------------------------
     def send(self, name, size=10, session=None):
@@ -79,8 +81,9 @@ class Indexed(Ruled):
 
     def send_inspected(self, name, verdict=NO_VERDICT, size=20):
         upload = self.begin(self.ann, name, truncate=True)["upload"]
-        self.ok(ScreenedPublish(self.ann, upload, content(size), self.placement, digest(size), c.Attrs(), 0, False,
-                                verdict))
+        self.ok(
+            ScreenedPublish(self.ann, upload, content(size), self.placement, digest(size), c.Attrs(), 0, False, verdict)
+        )
         return self.index
 
     def read(self, name, session=None, ending="closed", part=None):

@@ -22,6 +22,7 @@ def run(folder: Path, test: Callable[[FileSession, Node], Awaitable[None]]) -> N
             assert files.user.handle_count == 0 and not files.user.uploads()
         finally:
             await nodes.close()
+
     asyncio.run(main())
 
 

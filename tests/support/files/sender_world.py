@@ -44,10 +44,19 @@ class Senders(TwoNodes):
     async def connect(self, protocol="sftp", software="", node=0, host="192.0.2.1", user="ann"):
         software = "SSH-2.0-OpenSSH_9.2" if software == "OpenSSH" else software
         machine, member = self.world.machine, f"id-n{node + 1}"
-        who = (member, machine.members.epoch(member), user, f"{host}:{next(self._ports)}", "password",
-               machine.users.get(user).credential)
-        login = {"sftp": c.ClientLogin(*who, client=software), "https": c.ProtocolLogin(*who, protocol=protocol),
-                 "ftps": c.FtpLogin(*who, client=software, protocol=protocol, is_tls=True)}[protocol]
+        who = (
+            member,
+            machine.members.epoch(member),
+            user,
+            f"{host}:{next(self._ports)}",
+            "password",
+            machine.users.get(user).credential,
+        )
+        login = {
+            "sftp": c.ClientLogin(*who, client=software),
+            "https": c.ProtocolLogin(*who, protocol=protocol),
+            "ftps": c.FtpLogin(*who, client=software, protocol=protocol, is_tls=True),
+        }[protocol]
         client = await self.nodes[node].login(user, self.world.ok(login)["session"])
         files = client.node.connections.file_session(client.server.session)
         files.user.resumes_overwrites = Guess.RESUMES_OVERWRITES.applies_to(software)
@@ -163,7 +172,7 @@ async def reput(files, path, data, cut_at=None):
 
 
 async def append_without_offset(files, path, data, cut_at=None):
-    await put(files, path, data[await stat_size(files, path):], cut_at, APPEND)
+    await put(files, path, data[await stat_size(files, path) :], cut_at, APPEND)
 
 
 async def psftp(files, path, data, cut_at=None):

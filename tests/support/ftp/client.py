@@ -22,8 +22,11 @@ class Client(ftplib.FTP_TLS):
 
     def tell(self, *lines: str | bytes) -> None:
         """Sends commands in one piece."""
-        self.sock.sendall(b"".join(
-            (line.encode("utf-8", "surrogateescape") if isinstance(line, str) else line) + b"\r\n" for line in lines))
+        self.sock.sendall(
+            b"".join(
+                (line.encode("utf-8", "surrogateescape") if isinstance(line, str) else line) + b"\r\n" for line in lines
+            )
+        )
 
     def reply(self) -> str:
         """Returns the next reply, whatever its code."""
@@ -50,8 +53,12 @@ class Client(ftplib.FTP_TLS):
         return socket.create_connection((HOST, port), TIMEOUT_S)
 
     def secure(self, data: socket.socket) -> ssl.SSLSocket:
-        return self.context.wrap_socket(data, server_hostname=HOST, suppress_ragged_eofs=False,
-                                        session=self.sock.session if self.reuses_session else None)
+        return self.context.wrap_socket(
+            data,
+            server_hostname=HOST,
+            suppress_ragged_eofs=False,
+            session=self.sock.session if self.reuses_session else None,
+        )
 
     def ntransfercmd(self, cmd: str, rest: int | str | None = None) -> tuple[socket.socket, int | None]:
         data, size = ftplib.FTP.ntransfercmd(self, cmd, rest)
@@ -85,8 +92,9 @@ class Client(ftplib.FTP_TLS):
             return self.reply()
 
 
-def dial(port: int, ca: str | Path, *, is_implicit: bool = False,
-         version: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED) -> Client:
+def dial(
+    port: int, ca: str | Path, *, is_implicit: bool = False, version: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED
+) -> Client:
     """Returns a client that has read the greeting."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(ca)

@@ -24,8 +24,12 @@ class RelayingNode(FakeNode):
             self.relays += 1
             address, peer_port = f"{host}:{port}", socket.create_server((HOST, 0))
             near = socket.create_connection(peer_port.getsockname())
-            self._pass(handover.NewFtpConnection(address, port, 120.0, is_implicit, "127.0.0.99", False,
-                                                 self._relay_sign(self.relays)), peer_port.accept()[0])
+            self._pass(
+                handover.NewFtpConnection(
+                    address, port, 120.0, is_implicit, "127.0.0.99", False, self._relay_sign(self.relays)
+                ),
+                peer_port.accept()[0],
+            )
             self._pass(handover.NewRelay(self.relays, FTPS, address, HOST), client, near)
             self._spawn(self._accept_links(peer_port))
 

@@ -47,8 +47,9 @@ class Member(Cluster):
         super().__init__(folder, level)
         self.ok(c.ConfigSet("rules.allowed_hosts", ca.server))
         self.ca, self.port, self.epoch, self.ports = ca, port, self, SimpleNamespace(urls=dict)
-        self.settings = Settings("n1", "n1", https_port=port.port, commands=(str(ca.dns_program),),
-                                 command_user=str(os.geteuid()))
+        self.settings = Settings(
+            "n1", "n1", https_port=port.port, commands=(str(ca.dns_program),), command_user=str(os.geteuid())
+        )
         self.driver, self.failover = SimpleNamespace(cluster_time_ms=lambda: self.now_ms), self
         self.answers, self.successor, self.local_failures = True, "", []
         self.requests, self.instead = [], lambda url, fields: None  # which may answer in place of Pebble
@@ -75,11 +76,24 @@ class Member(Cluster):
         return [fields for url, fields in self.requests if part in url]
 
     async def enable(self, *names, **fields):
-        spec = model.changed({}, {"names": sorted(names), "directory": self.ca.directory, "agree_terms": True,
-                                  "ca": self.ca.ca_file.read_text(), "eab_kid": EAB_KID, "key_type": "ecdsa",
-                                  "dns_wait_s": 0, **fields})
-        self.ok(c.AcmeSet(json.dumps(spec), await self.vault.seal(EAB_KEY, model.read_eab_key(
-            HMAC_KEY, {"eab_kid": EAB_KID}))))
+        spec = model.changed(
+            {},
+            {
+                "names": sorted(names),
+                "directory": self.ca.directory,
+                "agree_terms": True,
+                "ca": self.ca.ca_file.read_text(),
+                "eab_kid": EAB_KID,
+                "key_type": "ecdsa",
+                "dns_wait_s": 0,
+                **fields,
+            },
+        )
+        self.ok(
+            c.AcmeSet(
+                json.dumps(spec), await self.vault.seal(EAB_KEY, model.read_eab_key(HMAC_KEY, {"eab_kid": EAB_KID}))
+            )
+        )
 
     async def order(self, dies_after=None):
         """Runs the next attempt, and returns the problem. It stops dead after a request whose URL has `dies_after`."""

@@ -17,8 +17,14 @@ def issue(issuer: Issued | None, subject: str, *names: str, days: float = 90, ag
     key, name = make_key(), certificates.common_name(subject)
     signer = load_key(issuer.key if issuer else key)
     builder = certificates.certificate_builder(
-        name, x509.load_pem_x509_certificate(issuer.certificate).subject if issuer else name,
-        load_key(key).public_key(), datetime.now(UTC) - timedelta(days=age_days), days + age_days, signer.public_key())
+        name,
+        x509.load_pem_x509_certificate(issuer.certificate).subject if issuer else name,
+        load_key(key).public_key(),
+        datetime.now(UTC) - timedelta(days=age_days),
+        days + age_days,
+        signer.public_key(),
+    )
     extension = x509.SubjectAlternativeName(alternative_names(names)) if names else x509.BasicConstraints(True, None)
-    return Issued(certificates.certificate_pem(builder.add_extension(extension, False).sign(signer, hashes.SHA256())),
-                  key)
+    return Issued(
+        certificates.certificate_pem(builder.add_extension(extension, False).sign(signer, hashes.SHA256())), key
+    )

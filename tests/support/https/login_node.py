@@ -31,8 +31,9 @@ class Node(World, CallbackEpoch):
         self.ok(c.UserAdd("ann", "hash of right"))
         self.logins = logins.Logins(self.state, self, MEMBERS[0].id, lambda: bytes(32))
         self.worker = SimpleNamespace(sessions={}, addresses={})
-        service = https_logins.HttpsLogins(self.state, self, MEMBERS[0].id, self.logins,
-                                           SimpleNamespace(entered=lambda *_: None))
+        service = https_logins.HttpsLogins(
+            self.state, self, MEMBERS[0].id, self.logins, SimpleNamespace(entered=lambda *_: None)
+        )
         service.verifiers["api-key"] = api_keys.ApiKeyService(self.state, self, self.logins).verify
         self._routes, self.api = Routes(service), Client(ApiKeysApi(self.state, self).operations())
 

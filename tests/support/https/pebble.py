@@ -35,15 +35,27 @@ class Pebble:
     `dns_program` sets its TXT records, and appends its arguments to a file with the suffix .log.
     """
 
-    def __init__(self, folder: Path, tls_port: int, *, address: str = "127.0.0.1", lifetime_s: int = 90 * 86400,
-                 needs_eab: bool = False) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        tls_port: int,
+        *,
+        address: str = "127.0.0.1",
+        lifetime_s: int = 90 * 86400,
+        needs_eab: bool = False,
+    ) -> None:
         self._folder, self._address, self._running = folder / "pebble", address, ExitStack()
-        self._config = {"tlsPort": tls_port, "httpPort": tls_port, "certificateValidityPeriod": lifetime_s,
-                        "externalAccountBindingRequired": needs_eab,
-                        "externalAccountMACKeys": {EAB_KID: EAB_KEY, OTHER_EAB_KID: EAB_KEY},
-                        "domainBlocklist": ["blocked.example"]}
+        self._config = {
+            "tlsPort": tls_port,
+            "httpPort": tls_port,
+            "certificateValidityPeriod": lifetime_s,
+            "externalAccountBindingRequired": needs_eab,
+            "externalAccountMACKeys": {EAB_KID: EAB_KEY, OTHER_EAB_KID: EAB_KEY},
+            "domainBlocklist": ["blocked.example"],
+        }
         self.ca_file, self.root, self.dns_program, self.log = (
-            self._folder / name for name in ("ca.pem", "root.pem", "set-dns", "log"))
+            self._folder / name for name in ("ca.pem", "root.pem", "set-dns", "log")
+        )
 
     def __enter__(self) -> Pebble:
         if shutil.which("pebble", path=_PATH) is None:
@@ -54,14 +66,35 @@ class Pebble:
         authority, pem, config = trustme.CA(), self._folder / "server.pem", self._folder / "config.json"
         authority.cert_pem.write_to_path(self.ca_file)
         authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
-        config.write_text(json.dumps({"pebble": self._config | {
-            "listenAddress": self.server, "managementListenAddress": management, "certificate": str(pem),
-            "privateKey": str(pem)}}))
+        config.write_text(
+            json.dumps(
+                {
+                    "pebble": self._config
+                    | {
+                        "listenAddress": self.server,
+                        "managementListenAddress": management,
+                        "certificate": str(pem),
+                        "privateKey": str(pem),
+                    }
+                }
+            )
+        )
         self.dns_program.write_text(_DNS_PROGRAM.replace("URL", self._dns_url))
         self.dns_program.chmod(0o755)
         with self._running:
-            self._start("pebble-challtestsrv", "-dns01", dns, "-management", dns_management, "-http01=", "-https01=",
-                        "-tlsalpn01=", "-defaultIPv4", self._address, "-defaultIPv6=")
+            self._start(
+                "pebble-challtestsrv",
+                "-dns01",
+                dns,
+                "-management",
+                dns_management,
+                "-http01=",
+                "-https01=",
+                "-tlsalpn01=",
+                "-defaultIPv4",
+                self._address,
+                "-defaultIPv6=",
+            )
             self._start("pebble", "-strict", "-config", str(config), "-dnsserver", dns)
             for url in (self.directory, self._dns_url):
                 wait_for("Pebble", lambda url=url: self._ask("GET", url) is not None)
@@ -79,8 +112,17 @@ class Pebble:
 
     def enable_words(self, *names: str) -> tuple[str, ...]:
         """The command that gets a certificate from this server."""
-        return ("https", "acme", "enable", *names, "--directory", self.directory, "--ca-file", str(self.ca_file),
-                "--agree-terms")
+        return (
+            "https",
+            "acme",
+            "enable",
+            *names,
+            "--directory",
+            self.directory,
+            "--ca-file",
+            str(self.ca_file),
+            "--agree-terms",
+        )
 
     def count(self, text: str) -> int:
         """How often its log has a text, such as "Issued certificate" or "Added order"."""
@@ -89,8 +131,9 @@ class Pebble:
     def _start(self, program: str, *options: str) -> None:
         environment = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "10", "PEBBLE_AUTHZREUSE": "0"}
         with open(self.log, "ab") as log:
-            process = subprocess.Popen([shutil.which(program, path=_PATH), *options], env=environment, stdout=log,
-                                       stderr=log)
+            process = subprocess.Popen(
+                [shutil.which(program, path=_PATH), *options], env=environment, stdout=log, stderr=log
+            )
         self._running.enter_context(process)
         self._running.callback(process.kill)
 

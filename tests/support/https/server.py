@@ -32,8 +32,12 @@ class Served:
     def __init__(self, handle):
         self.reported = []
         self.challenges = {}
-        self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append, ask=self.ask,
-                                                        left_during_login=lambda _: None), handle)
+        self.server = HttpsServer(
+            types.SimpleNamespace(
+                ended_without_login=self.reported.append, ask=self.ask, left_during_login=lambda _: None
+            ),
+            handle,
+        )
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.setblocking(False)
         self.port = self.listener.getsockname()[1]
@@ -57,8 +61,9 @@ class Served:
         return connection
 
     def connect(self):
-        return certificates()[0].wrap_socket(self.connect_plain(), server_hostname="127.0.0.1",
-                                             suppress_ragged_eofs=False)
+        return certificates()[0].wrap_socket(
+            self.connect_plain(), server_hostname="127.0.0.1", suppress_ragged_eofs=False
+        )
 
     async def stop(self):
         self.loop.remove_reader(self.listener)

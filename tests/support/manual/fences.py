@@ -18,9 +18,17 @@ from pathlib import Path
 from tests.support.cluster.harness import wait_for
 
 CHECKOUT = Path(__file__).parents[3]
-PAGES = sorted(path.relative_to(CHECKOUT).as_posix() for path in (
-    *CHECKOUT.glob("*.md"), *(path for directory in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
-                              for path in (CHECKOUT / directory).rglob("*.md"))))
+PAGES = sorted(
+    path.relative_to(CHECKOUT).as_posix()
+    for path in (
+        *CHECKOUT.glob("*.md"),
+        *(
+            path
+            for directory in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
+            for path in (CHECKOUT / directory).rglob("*.md")
+        ),
+    )
+)
 _BLOCK = re.compile(r"^( *)```(\S*) ?(.*)\n((?:.*\n)*?)\1```$", re.MULTILINE)
 _STATUS = re.compile(r"(docker compose exec \S+ )?raftmft status")
 _STATUS_BEFORE_MORE = re.compile(r"^(?=raftmft status.*\n.)", re.MULTILINE)
@@ -52,8 +60,16 @@ class Block:
 def blocks(page: str) -> list[Block]:
     """Returns all blocks of a page, in order."""
     text = (CHECKOUT / page).read_text()
-    return [Block(page, text.count("\n", 0, found.start()) + 1, found[2], found[3],
-                  re.sub(f"^{found[1]}", "", found[4], flags=re.MULTILINE)) for found in _BLOCK.finditer(text)]
+    return [
+        Block(
+            page,
+            text.count("\n", 0, found.start()) + 1,
+            found[2],
+            found[3],
+            re.sub(f"^{found[1]}", "", found[4], flags=re.MULTILINE),
+        )
+        for found in _BLOCK.finditer(text)
+    ]
 
 
 def shell_blocks(page: str) -> list[Block]:
@@ -76,9 +92,16 @@ class Terminal:
     `lasting` maps lines that run until Ctrl-C to the text that they print once they have started.
     """
 
-    def __init__(self, folder: Path, environment: Mapping[str, str], *, absent: Mapping[str, str] | None = None,
-                 replaced: Mapping[str, str] | None = None, lasting: Mapping[str, str] | None = None,
-                 timeout_s: float = 300) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        environment: Mapping[str, str],
+        *,
+        absent: Mapping[str, str] | None = None,
+        replaced: Mapping[str, str] | None = None,
+        lasting: Mapping[str, str] | None = None,
+        timeout_s: float = 300,
+    ) -> None:
         self._folder, self._timeout_s = folder, timeout_s
         self._absent = {} if absent is None else absent
         self._replaced = {} if replaced is None else replaced
@@ -113,22 +136,39 @@ class Terminal:
         for theirs, ours in self._replaced.items():
             script = script.replace(theirs, ours)
         patient = _STATUS_BEFORE_MORE.sub("until_ok ", script)
-        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment,
-                              timeout=self._timeout_s, stdin=subprocess.DEVNULL, capture_output=True)
+        done = subprocess.run(
+            ["bash", "-c", _SHELL + patient],
+            cwd=self._folder,
+            env=self._environment,
+            timeout=self._timeout_s,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+        )
         is_degraded = done.returncode == 3 and _STATUS.match(script.splitlines()[-1])
-        assert done.returncode == 0 or is_degraded, (f"{block}: exit code {done.returncode}\n{script}\n"
-                                      f"{done.stdout.decode()[-3000:]}{done.stderr.decode()[-3000:]}")
+        assert done.returncode == 0 or is_degraded, (
+            f"{block}: exit code {done.returncode}\n{script}\n"
+            f"{done.stdout.decode()[-3000:]}{done.stderr.decode()[-3000:]}"
+        )
         return done.stdout.decode()
 
     def _start(self, line: str) -> None:
         """Starts a command that runs until Ctrl-C, as if in a separate terminal."""
         log = self._state.with_name(f"output-{len(self._running)}")
         with open(log, "wb") as output:
-            process = subprocess.Popen(["bash", "-c", f"{_SHELL}trap - EXIT\nexec {line}"], cwd=self._folder,
-                                       env=self._environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen(
+                ["bash", "-c", f"{_SHELL}trap - EXIT\nexec {line}"],
+                cwd=self._folder,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
         self._running.append((line, process))
-        wait_for(f"{line} to print {self._lasting[line]!r}",
-                 lambda: self._lasting[line] in log.read_text() or _ended(line, process, log), 180)
+        wait_for(
+            f"{line} to print {self._lasting[line]!r}",
+            lambda: self._lasting[line] in log.read_text() or _ended(line, process, log),
+            180,
+        )
 
     def close(self) -> None:
         """Sends Ctrl-C to every command that is still running, the most recent first."""

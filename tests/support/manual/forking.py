@@ -45,8 +45,16 @@ class _Command(socketserver.BaseRequestHandler):
         is_node = words[:1] == ["node"]
         prelude = f"import os; os.umask({umask})" if is_node else _RUN_AND_EXIT.format(umask=umask)
         try:
-            process = forked.popen([*forked.RAFTMFT, *words], prelude=prelude, env=env, cwd=cwd, stdin=stdin,
-                                   stdout=stdout, stderr=stderr, start_new_session=is_node)
+            process = forked.popen(
+                [*forked.RAFTMFT, *words],
+                prelude=prelude,
+                env=env,
+                cwd=cwd,
+                stdin=stdin,
+                stdout=stdout,
+                stderr=stderr,
+                start_new_session=is_node,
+            )
         finally:
             for fd in (stdin, stdout, stderr):
                 os.close(fd)

@@ -41,9 +41,15 @@ def start() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(LOG, "ab") as log:
         notify.bind(name)
         notify.settimeout(0.1)
-        process = subprocess.Popen(["raftmft", "node", "--data-dir", DATA_DIR],
-                                   stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd="/",
-                                   start_new_session=True, env={**os.environ, "NOTIFY_SOCKET": "@" + name[1:]})
+        process = subprocess.Popen(
+            ["raftmft", "node", "--data-dir", DATA_DIR],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            cwd="/",
+            start_new_session=True,
+            env={**os.environ, "NOTIFY_SOCKET": "@" + name[1:]},
+        )
         deadline = time.monotonic() + LIMIT_S
         while time.monotonic() < deadline and process.poll() is None:
             try:

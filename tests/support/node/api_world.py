@@ -21,8 +21,10 @@ from raftmft.wire.commands import decode_envelope, encode_envelope
 from tests.support.core.machine_world import open_machine
 from tests.support.suite import first_raise
 
-MEMBERS = tuple(c.MemberSpec(f"id-{name}", name, "127.0.0.1", 7400 + i, 7400 + i, 2222 + i, f"{i:064x}")
-                for i, name in enumerate(("n1", "n2", "n3")))
+MEMBERS = tuple(
+    c.MemberSpec(f"id-{name}", name, "127.0.0.1", 7400 + i, 7400 + i, 2222 + i, f"{i:064x}")
+    for i, name in enumerate(("n1", "n2", "n3"))
+)
 NOW_MS = 1_700_000_000_000
 
 
@@ -95,6 +97,7 @@ class World:
 
 def bearer(role: str) -> Authenticate:
     """Knows the token "secret", which has this role."""
+
     async def authenticate(given: bytes) -> Caller | None:
         return Caller("someone", role) if given == b"secret" else None
 
@@ -148,7 +151,18 @@ class Client:
 
         headers = [(b"authorization", f"Bearer {self.token}".encode())] if self.token else []
         await self._app(
-            {"type": "http", "method": method, "path": path, "raw_path": quote(path).encode(), "root_path": "",
-             "query_string": query.encode(), "headers": headers, "http_version": "1.1", "scheme": "http"},
-            receive, send)
+            {
+                "type": "http",
+                "method": method,
+                "path": path,
+                "raw_path": quote(path).encode(),
+                "root_path": "",
+                "query_string": query.encode(),
+                "headers": headers,
+                "http_version": "1.1",
+                "scheme": "http",
+            },
+            receive,
+            send,
+        )
         return answer

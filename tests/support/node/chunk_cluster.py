@@ -193,10 +193,13 @@ class Cluster:
     async def start(self, background: trio.Nursery) -> None:
         """All members serve, and there are users."""
         self.background = background
-        specs = tuple(c.MemberSpec(m.name, m.name, "127.0.0.1", 7000 + n, 7000 + n, 7000 + n, f"{n:064x}")
-                      for n, m in enumerate(self.members))
-        self.append(c.Bootstrap("test", "c0ffee", specs, "ssh-ed25519 AAAA host", b"sealed", b"sealed",
-                                replicas=self.replicas))
+        specs = tuple(
+            c.MemberSpec(m.name, m.name, "127.0.0.1", 7000 + n, 7000 + n, 7000 + n, f"{n:064x}")
+            for n, m in enumerate(self.members)
+        )
+        self.append(
+            c.Bootstrap("test", "c0ffee", specs, "ssh-ed25519 AAAA host", b"sealed", b"sealed", replicas=self.replicas)
+        )
         for user in USERS:
             self.append(c.UserAdd(user))
         for member in self.members:
@@ -244,32 +247,79 @@ class Member(CallbackEpoch):
         self.state = ReplicatedState(self.machine)
         self.local_chunks = LocalChunks(self.disk)  # type: ignore[arg-type]
         self.fetcher = Fetcher(
-            self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked)
-        self.counts = ReferenceCounts(Path(f"{self.machine.path}.references"), self.state, self.fetcher.read,
-                                      lambda: self.has_space)
+            self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked
+        )
+        self.counts = ReferenceCounts(
+            Path(f"{self.machine.path}.references"), self.state, self.fetcher.read, lambda: self.has_space
+        )
         self.repairer = Repairer(
-            self.state.manifests_since, lambda chunk_id: self.name in self.owners(chunk_id),
-            lambda: self.machine.applied, self.local_chunks, self.fetcher, self.marker,  # type: ignore[arg-type]
-            placement=lambda: self.machine.settings.placement)
+            self.state.manifests_since,
+            lambda chunk_id: self.name in self.owners(chunk_id),
+            lambda: self.machine.applied,
+            self.local_chunks,
+            self.fetcher,
+            self.marker,  # type: ignore[arg-type]
+            placement=lambda: self.machine.settings.placement,
+        )
         replicas, quorum = self.cluster.replicas, self.cluster.quorum
         coverage = Coverage(
-            self.name, self, self.local_chunks, self.fetcher, self, self._storing, lambda: replicas,
-            lambda: self.machine.settings.placement, lambda: quorum)
+            self.name,
+            self,
+            self.local_chunks,
+            self.fetcher,
+            self,
+            self._storing,
+            lambda: replicas,
+            lambda: self.machine.settings.placement,
+            lambda: quorum,
+        )
         hits = Deduplicator(self.name, self, self.local_chunks, self.fetcher.read, self.state)  # type: ignore[arg-type]
         in_use = InUse(self.machine.uploads.is_live, self.machine.namespace.is_current, self.fetcher.read)
         holders = ChunkLocator(self.name, self, self.local_chunks.find_many)
         self.presence = Presence(self._is_here, self._others, lambda _: True, holders.who_holds, self.fetcher.read)
         self.chunks = Chunks(
-            self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,
-            coverage, lambda: quorum, hits, in_use, None)
+            self.name,
+            self.disk,
+            self,
+            self.fetcher,
+            self.repairer,
+            self._storing,
+            lambda: replicas,
+            coverage,
+            lambda: quorum,
+            hits,
+            in_use,
+            None,
+        )
         self.reads = Reads(self.state, self, self.name)  # type: ignore[arg-type]
         self.files = Files(self.state, self, self.chunks, self.reads)  # type: ignore[arg-type]
         self.staged = StagedUploads(self.state, self, self.chunks, lambda: True)  # type: ignore[arg-type]
-        self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
-                               hits.shares,  # type: ignore[arg-type]
-                               self.fetcher.read, self.counts, mark_path=Path(f"{self.machine.path}.surplus"))
-        self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
-                               self.fetcher.read, self.counts, settle_s=0.5, pause_s=0.2)
+        self.surplus = Surplus(
+            self.name,
+            self,
+            self.local_chunks,
+            self.disk,
+            self.machine.path,
+            self._placed,
+            hits.shares,  # type: ignore[arg-type]
+            self.fetcher.read,
+            self.counts,
+            mark_path=Path(f"{self.machine.path}.surplus"),
+        )
+        self.sweeper = Sweeper(
+            self.name,
+            self.state,
+            self,
+            self,
+            self.local_chunks,
+            self.disk,
+            in_use,
+            self.surplus,
+            self.fetcher.read,
+            self.counts,
+            settle_s=0.5,
+            pause_s=0.2,
+        )
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})
         self.cluster.background.start_soon(self._live, self.scope, hits)
         await self.cluster.pause()
@@ -350,8 +400,9 @@ class Member(CallbackEpoch):
     async def replicate(self, chunk: Any, owners: Iterable[str], need: Callable[[], int]) -> tuple[str, ...]:
         return await self.put(chunk.id, lambda: self.disk.read(chunk.source, chunk.id), owners, need)
 
-    async def put(self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str],
-                  need: int | Callable[[], int]) -> tuple[str, ...]:
+    async def put(
+        self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str], need: int | Callable[[], int]
+    ) -> tuple[str, ...]:
         """As Replicator.put: the rest of the copies arrive later, or never."""
         wanted, data = (need() if callable(need) else need), load()
         held, enough = [], trio.Event()
@@ -409,8 +460,16 @@ class Client:
     async def log_in(self) -> None:
         member, machine = self.member, self.member.machine
         row = machine.users.get(self.user)
-        value = await member.value(c.Login(member.name, machine.members.epoch(member.name), self.user, "192.0.2.1:5000",
-                                           "publickey", row.credential))
+        value = await member.value(
+            c.Login(
+                member.name,
+                machine.members.epoch(member.name),
+                self.user,
+                "192.0.2.1:5000",
+                "publickey",
+                row.credential,
+            )
+        )
         self.session = value["session"]
         member.worker.sessions[self.session] = self.user
 
@@ -460,8 +519,12 @@ class Client:
         return chunk_id
 
     async def fill(self, upload: int) -> bytes:
-        return b"".join([await self.store(upload, self.cluster.random.randrange(len(CONTENTS)))
-                         for _ in range(self.cluster.random.randint(1, 3))])
+        return b"".join(
+            [
+                await self.store(upload, self.cluster.random.randrange(len(CONTENTS)))
+                for _ in range(self.cluster.random.randint(1, 3))
+            ]
+        )
 
     async def publish(self, upload: int, ids: bytes, *, goes_on: bool = False) -> None:
         content = Manifest(len(ids) // 32 * CHUNK_SIZE, 0, ids)
@@ -570,6 +633,7 @@ class Client:
 
 async def storm(cluster: Cluster, *, clients: int, crashes: int) -> None:
     """Clients come and go on all members, of which one at a time crashes or gets another weight."""
+
     async def client() -> None:
         member = cluster.random.choice(cluster.members)
         if member.is_up and member.begun.is_set():

@@ -30,8 +30,13 @@ class World(api_world.World):
         async def authenticate(_):
             return Caller(actor, role)
 
-        areas = [UsersApi(self.state, self), SessionsApi(self.state, self), SharingApi(self.state, self),
-                 RetentionApi(self.state, self, None), FilesApi(self.state, self, None, None, None)]
+        areas = [
+            UsersApi(self.state, self),
+            SessionsApi(self.state, self),
+            SharingApi(self.state, self),
+            RetentionApi(self.state, self, None),
+            FilesApi(self.state, self, None, None, None),
+        ]
         client = api_world.Client([one for area in areas for one in area.operations()], authenticate)
         client.token = "secret"
         return client

@@ -59,17 +59,26 @@ class Cluster(World):
         self.directories = Directories(state, vault, None, None)
         self.codes = Codes(state, self, vault, "id-n1")
         simple = (UserCasApi, BansApi, ConfigApi, ExpectationsApi)
-        themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
-                  UsersApi(state, self, FEATURES), SharingApi(state, self, FEATURES),
-                  DocumentsApi(state, self, vault), RulesApi(state, self, vault, None, features=FEATURES),
-                  TotpApi(self.machine, self.codes), UserOverviewApi(self.machine, self, self.settings),
-                  DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
-                  ConnectionsApi(self.machine, self, vault, self.settings, features=FEATURES),
-                  *(ProfilesApi(kind, self.machine, self, vault) for kind in ("identity", "partner")),
-                  MailApi(self.machine, self, vault, self.settings),
-                  PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),
-                  *all_previews(state, self, None),
-                  UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]
+        themes = [
+            *(theme(state, self) for theme in simple),
+            RetentionApi(state, self, None),
+            UsersApi(state, self, FEATURES),
+            SharingApi(state, self, FEATURES),
+            DocumentsApi(state, self, vault),
+            RulesApi(state, self, vault, None, features=FEATURES),
+            TotpApi(self.machine, self.codes),
+            UserOverviewApi(self.machine, self, self.settings),
+            DirectoriesApi(state, self, self.directories),
+            AdminsApi(state, self, vault, "https://here"),
+            ConnectionsApi(self.machine, self, vault, self.settings, features=FEATURES),
+            *(ProfilesApi(kind, self.machine, self, vault) for kind in ("identity", "partner")),
+            MailApi(self.machine, self, vault, self.settings),
+            PullJobsApi(self.machine, self, None),
+            PullRunsApi(self.machine, self, None),
+            *all_previews(state, self, None),
+            UserOidcApi(state, self, vault),
+            EvidenceApi(state, self, None, vault),
+        ]
         self.api = Client([one for theme in themes for one in theme.operations()], self._authenticate)
         self.api.token = "any"
 

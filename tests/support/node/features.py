@@ -34,6 +34,10 @@ def attention_of(features: FeatureSet, now_ms: int) -> list:
 
 def all_previews(state, epoch, facts) -> list:
     """The groups of operations below /impact."""
-    return [ClusterPreviews(state, epoch, facts), AccountPreviews(state, epoch, FEATURES), DefaultsApi(state, epoch),
-            ProfilePreviews(state, epoch),
-            *(kind(state, epoch) for kind in (RulePreviews, RetentionPreviews, ConnectionPreviews, LinkPreviews))]
+    return [
+        ClusterPreviews(state, epoch, facts),
+        AccountPreviews(state, epoch, FEATURES),
+        DefaultsApi(state, epoch),
+        ProfilePreviews(state, epoch),
+        *(kind(state, epoch) for kind in (RulePreviews, RetentionPreviews, ConnectionPreviews, LinkPreviews)),
+    ]

@@ -1,6 +1,5 @@
 """A state with audit packs, its transfer index and their routes, all in this process."""
 
-
 import trio
 from blake3 import blake3
 
@@ -38,10 +37,13 @@ class Node(World):
 
     def restart(self, had_crashed=False):
         self.reader = reader = AuditReader(self.machine.path, self.fetch)
-        self.transfers = Transfers(self.path, self.state, self.barrier, reader, lambda: self.disk,
-                                   had_crashed=had_crashed)
-        self.operations = [*TransfersApi(self.state, self.transfers).operations(),
-                           *AuditApi(self.state, self, reader, self.transfers.pack_filter).operations()]
+        self.transfers = Transfers(
+            self.path, self.state, self.barrier, reader, lambda: self.disk, had_crashed=had_crashed
+        )
+        self.operations = [
+            *TransfersApi(self.state, self.transfers).operations(),
+            *AuditApi(self.state, self, reader, self.transfers.pack_filter).operations(),
+        ]
         self.api, self.without_index = Client(self.operations), Client(AuditApi(self.state, self, reader).operations())
 
     async def fetch(self, chunk_id):
@@ -57,8 +59,18 @@ class Node(World):
         state.index = state.applied = state.applied + 1
         state.now_ms = NOW_MS + 1000 * self.seconds
         state.db.execute("BEGIN")
-        AuditWriter(state).record(kind, user=user, path=path, target=target, member="id-n1", size=1, outcome=outcome,
-                                  address=f"192.0.2.1:{5000 + self.seconds}", session=state.index, digest="ab" * 32)
+        AuditWriter(state).record(
+            kind,
+            user=user,
+            path=path,
+            target=target,
+            member="id-n1",
+            size=1,
+            outcome=outcome,
+            address=f"192.0.2.1:{5000 + self.seconds}",
+            session=state.index,
+            digest="ab" * 32,
+        )
         state.save()
         state.db.execute("COMMIT")
 
@@ -72,8 +84,16 @@ class Node(World):
         while self.machine.audit.count - self.machine.audit.packed()[0] > PACK_RECORDS:
             made = draft(self.machine.audit, PACK_RECORDS)
             self.chunks[chunk_id := blake3(made.data).digest()] = made.data
-            self.ok(AuditPack(made.records, made.head, made.root, made.bloom, Manifest(len(made.data), 0, chunk_id),
-                              self.machine.settings.placement))
+            self.ok(
+                AuditPack(
+                    made.records,
+                    made.head,
+                    made.root,
+                    made.bloom,
+                    Manifest(len(made.data), 0, chunk_id),
+                    self.machine.settings.placement,
+                )
+            )
 
     async def paths(self, **query):
         """Of a complete answer."""

@@ -68,18 +68,30 @@ class Member:
         self.peers: dict[str, tuple[str, int]] = {}
         self.has_quorum, self.is_last_resort = True, False
         self._give, self.taken = trio.open_memory_channel(1000)
-        self.worker = Worker(0, "w", None, SimpleNamespace(
-            request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None)
+        self.worker = Worker(
+            0, "w", None, SimpleNamespace(request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None
+        )
         self.worker.pass_file = self._pass_file
         workers = SimpleNamespace(live={0: self.worker}, least_loaded=lambda: self.worker, queued=0)
         self._relays = Relays(lambda: workers, self.guard, lambda: self.peers)
         self._relay = partial(self._relays.relay, protocol=HTTPS)
         self.sftp = ClientListener(name, workers, self.rules, lambda _: name, self._relay)
         self.https = HttpsListener(
-            name, workers, self.rules,
-            lambda tried, may_relay: next((one for one in candidates or [name] if one not in tried
-                                           and (may_relay or one == name) and self.has_quorum), None),
-            self._relay, lambda: self.has_quorum, lambda: self.is_last_resort)
+            name,
+            workers,
+            self.rules,
+            lambda tried, may_relay: next(
+                (
+                    one
+                    for one in candidates or [name]
+                    if one not in tried and (may_relay or one == name) and self.has_quorum
+                ),
+                None,
+            ),
+            self._relay,
+            lambda: self.has_quorum,
+            lambda: self.is_last_resort,
+        )
 
     async def _request(self, _: object) -> None: ...
 
@@ -91,6 +103,7 @@ class Member:
 
     async def pump(self, task_status) -> None:
         """Runs the worker's side of relays, by turning its event loop in this thread."""
+
         async def start() -> worker_relays.Relays:
             return worker_relays.Relays(SimpleNamespace(notify=partial(self._relays._ended, self.worker)), None)
 
@@ -108,8 +121,12 @@ class Member:
                     self._pumping.cut(number)
 
     async def serve_peers(self, listener: trio.socket.SocketType) -> None:
-        server = RelayServer(self.guard, lambda sock, preface: self.https.arrived(
-            sock, (preface.address, preface.port), preface.limit_ms / 1000, preface.source))
+        server = RelayServer(
+            self.guard,
+            lambda sock, preface: self.https.arrived(
+                sock, (preface.address, preface.port), preface.limit_ms / 1000, preface.source
+            ),
+        )
         with listener:
             while True:
                 sock = socket.socket(fileno=(await listener.accept())[0].detach())

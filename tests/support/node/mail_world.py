@@ -41,19 +41,27 @@ class MailWorld(World):
         self.ok(c.FeatureRaise(CURRENT.newest))
         self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.UserAdd("ann"))
-        for key, value in {HOSTS_KEY: "127.0.0.1", PUBLIC_URL_KEY: "https://files.example.org",
-                           SITE_NAME_KEY: "Files"}.items():
+        for key, value in {
+            HOSTS_KEY: "127.0.0.1",
+            PUBLIC_URL_KEY: "https://files.example.org",
+            SITE_NAME_KEY: "Files",
+        }.items():
             self.ok(c.ConfigSet(key, value))
         self.mailbox, self.vault, settings = mailbox, Vault(self.state, self, lambda: bytes(32)), Settings("n1", "n1")
         self.mailer = Mailer(self.machine, self.vault, settings, self)
         self.mailer.link_action = lambda vault: mail_servers.link_action(self.machine, vault)
-        self.delivery = Delivery("id-n1", self.state, Services(self.machine, self, self.vault, None, None, settings,
-                                                               mailer=self.mailer))
-        self.api = Client([*MailApi(self.machine, self, self.vault, settings).operations(),
-                           *MailPreviews(self.state, self, mail_servers.rules_using_cluster_server).operations(),
-                           *RulesApi(self.state, self, self.vault, None, settings).operations(),
-                           *EventsApi(self.state, self, ReuseChecks(self.machine, EverythingPresent())).operations(),
-                           *RulePreviews(self.state, self).operations()])
+        self.delivery = Delivery(
+            "id-n1", self.state, Services(self.machine, self, self.vault, None, None, settings, mailer=self.mailer)
+        )
+        self.api = Client(
+            [
+                *MailApi(self.machine, self, self.vault, settings).operations(),
+                *MailPreviews(self.state, self, mail_servers.rules_using_cluster_server).operations(),
+                *RulesApi(self.state, self, self.vault, None, settings).operations(),
+                *EventsApi(self.state, self, ReuseChecks(self.machine, EverythingPresent())).operations(),
+                *RulePreviews(self.state, self).operations(),
+            ]
+        )
 
     async def set_server(self, **fields):
         return await self.api.do("PATCH", MAIL, {"server": self.mailbox.server, "from": SENDER, "tls": "no", **fields})

@@ -29,8 +29,11 @@ def document(numbers, server, schedule):
 
     Each partner has a rule on uploads, and one of five other kinds of rule.
     """
-    sections = {"options": {"rules.allowed_hosts": server}, "folders": {"shared": {}}, "groups": {"everyone": {
-        "grants": [{"folder": "shared", "rights": "all", "subdirectory": "{user}"}]}}}
+    sections = {
+        "options": {"rules.allowed_hosts": server},
+        "folders": {"shared": {}},
+        "groups": {"everyone": {"grants": [{"folder": "shared", "rights": "all", "subdirectory": "{user}"}]}},
+    }
     hook = [f"webhook url=http://{server}/"]
     for number in numbers:
         name = name_of(number)
@@ -39,15 +42,18 @@ def document(numbers, server, schedule):
             {"on": ["inspect"], "folders": [name], "names": "*.exe", "actions": [f"icap url=icap://{server}/scan"]},
             {"on": ["quota"], "groups": [name], "actions": hook},
             {"on": ["expiry", "login-refused"], "users": [name], "actions": hook},
-            {"on": ["upload"], "folders": ["shared"], "names": f"{name}-*", "actions": [f"push connection={name}"]}]
+            {"on": ["upload"], "folders": ["shared"], "names": f"{name}-*", "actions": [f"push connection={name}"]},
+        ]
         for section, items in {
             "folders": {name: {"quota_bytes": "1GiB"}},
             "groups": {name: {"managers": [f"token:{name}"], "grants": [{"folder": name, "rights": "all"}]}},
             "users": {name: {"keys": [key_of(number)], "groups": [name, "everyone"], "upload_rate": "100MiB"}},
             "connections": {name: {"url": f"ftpes://{name}@{server}/", "password": {"env": "PASSWORD"}}},
             "jobs": {name: {"connection": name, "user": name, "to": f"/{name}", "schedule": schedule}},
-            "rules": {name: {"on": ["upload"], "users": [name], "names": "*.csv", "actions": [f"copy to=/:{name}/"]},
-                      f"{name}-other": other_rules[number % len(other_rules)]},
+            "rules": {
+                name: {"on": ["upload"], "users": [name], "names": "*.csv", "actions": [f"copy to=/:{name}/"]},
+                f"{name}-other": other_rules[number % len(other_rules)],
+            },
             "expectations": {name: {"folder": "/:shared", "names": f"{name}.*", "schedule": schedule}},
             "retention": {f"/:{name}": {"trash_s": "7d"}},
             "bans": {f"198.18.{number >> 8}.{number & 255}": {}},

@@ -64,8 +64,10 @@ async def open_file(reads: Reads, session: int, name: c.Path) -> dict[str, Any]:
 
 def until(condition: Any, within_s: float) -> Any:
     """Waits in the loop's own time."""
+
     async def wait() -> None:
         with trio.fail_after(within_s):
             while not condition():
                 await trio.sleep(0.005)
+
     return wait()

@@ -74,10 +74,14 @@ class ReferenceStorm:
 
     def surplus_and_missing(self) -> tuple[list[str], list[str]]:
         """Copies that should not exist, and copies that should exist but do not."""
-        wanted = {f"{owner} {chunk_id.hex()[:8]}"
-                  for chunk_id in referenced(self.state._db) for owner in self._owners(chunk_id)}
-        found = {f"{member.name} {chunk_id.hex()[:8]}"
-                 for member in self._members() for chunk_id in member.disk.index.ids()}
+        wanted = {
+            f"{owner} {chunk_id.hex()[:8]}"
+            for chunk_id in referenced(self.state._db)
+            for owner in self._owners(chunk_id)
+        }
+        found = {
+            f"{member.name} {chunk_id.hex()[:8]}" for member in self._members() for chunk_id in member.disk.index.ids()
+        }
         return sorted(found - wanted), sorted(wanted - found)
 
     async def _change_content(self, scenes: Scenes) -> None:

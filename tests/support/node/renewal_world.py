@@ -57,8 +57,10 @@ class World:
     def __init__(self, folder: Path, age: timedelta, authority_age: timedelta | None = None) -> None:
         self.authority = certs.make_authority("files", now=NOW - (authority_age or age))
         self.files = {}
-        self.issued = {"a": certs.issue_member(self.authority, "a"),
-                       "b": certs.issue_member(self.authority, "b", now=NOW - age)}
+        self.issued = {
+            "a": certs.issue_member(self.authority, "a"),
+            "b": certs.issue_member(self.authority, "b", now=NOW - age),
+        }
         for name, issued in self.issued.items():
             (folder / name).mkdir()
             self.files[name] = certs.CertificateFiles(*(folder / name / f for f in ("ca.crt", "node.crt", "node.key")))
@@ -67,22 +69,42 @@ class World:
         self.epoch = Epoch(self.state)
 
     async def make(self) -> None:
-        specs = tuple(c.MemberSpec(name, name, "127.0.0.1", 1, 1, 1, issued.fingerprint)
-                      for name, issued in self.issued.items())
+        specs = tuple(
+            c.MemberSpec(name, name, "127.0.0.1", 1, 1, 1, issued.fingerprint) for name, issued in self.issued.items()
+        )
         sealed = certs.seal(KEY, AUTHORITY_KEY, self.authority.key)
         await self.epoch.value(c.Bootstrap("files", CLUSTER, specs, "ssh-ed25519 AAAA", b"host", sealed))
 
     def renewal(self) -> Renewal:
-        return Renewal(CLUSTER, "b", self.files["b"], self.state, self.epoch,  # type: ignore[arg-type]
-                       self.view("b"), (), now_ms)
+        return Renewal(
+            CLUSTER,
+            "b",
+            self.files["b"],
+            self.state,
+            self.epoch,  # type: ignore[arg-type]
+            self.view("b"),
+            (),
+            now_ms,
+        )
 
     def view(self, name: str, clock_ms: Callable[[], int] = now_ms) -> Authority:
-        return Authority(self.state, self.files[name].authority,
-                         lambda: certs.unseal(KEY, AUTHORITY_KEY, self.state.machine.settings.sealed_ca_key), clock_ms)
+        return Authority(
+            self.state,
+            self.files[name].authority,
+            lambda: certs.unseal(KEY, AUTHORITY_KEY, self.state.machine.settings.sealed_ca_key),
+            clock_ms,
+        )
 
     def admitting(self) -> Admitting:
-        return Admitting(self.state, self.epoch, self.files["a"], lambda: KEY, now_ms,  # type: ignore[arg-type]
-                         lambda _: True, self.view("a"))
+        return Admitting(
+            self.state,
+            self.epoch,
+            self.files["a"],
+            lambda: KEY,
+            now_ms,  # type: ignore[arg-type]
+            lambda _: True,
+            self.view("a"),
+        )
 
     def listed(self) -> set[str]:
         return {f for f, member in self.state.machine.certificates.listed().items() if member == "b"}
@@ -96,11 +118,22 @@ class World:
         async def nobody(*_: Any) -> None:
             raise AssertionError("only the join door is knocked at")
 
-        listener = PeerListener(me, lambda: {}, on_control=nobody, on_bulk=nobody, on_relay=nobody,
-                                join_server=JoinServer(CLUSTER, files, {
-                                    joining.RENEW: admitting.renew,
-                                    joining.RETURN: lambda table: admitting.take_back(table, AsyncMock()),
-                                }, lambda: KEY))
+        listener = PeerListener(
+            me,
+            lambda: {},
+            on_control=nobody,
+            on_bulk=nobody,
+            on_relay=nobody,
+            join_server=JoinServer(
+                CLUSTER,
+                files,
+                {
+                    joining.RENEW: admitting.renew,
+                    joining.RETURN: lambda table: admitting.take_back(table, AsyncMock()),
+                },
+                lambda: KEY,
+            ),
+        )
         listening = open_port("127.0.0.1", 0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listener.serve, listening)

@@ -18,8 +18,16 @@ SETTLED_S = 600.0
 
 def contents_of(member) -> Contents:
     member.number = member.machine.members.epoch(member.name)
-    return Contents(member.name, member.machine, member, member.fetcher, member.chunks._coverage, member.chunks.in_use,
-                    lambda: [bytes(32)], member.presence)
+    return Contents(
+        member.name,
+        member.machine,
+        member,
+        member.fetcher,
+        member.chunks._coverage,
+        member.chunks.in_use,
+        lambda: [bytes(32)],
+        member.presence,
+    )
 
 
 @pytest.fixture(autouse=True)

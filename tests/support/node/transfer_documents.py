@@ -37,9 +37,12 @@ class Partners(World):
         self.reader, self.vault = AuditReader(self.machine.path, None), Vault(self.state, self, lambda: bytes(32))
         self.transfers = Transfers(folder / "transfers.db", self.state, self.barrier, self.reader)
         self.evidence = evidence = EvidenceApi(self.state, self, self.reader, self.vault)
-        self.api = Client([*evidence.operations(),
-                           *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key,
-                                       self.read).operations()])
+        self.api = Client(
+            [
+                *evidence.operations(),
+                *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key, self.read).operations(),
+            ]
+        )
         self.contents = {}
 
     async def read(self, manifest):
@@ -53,15 +56,28 @@ class Partners(World):
         """Returns the transfer's id."""
         begun = self.ok(c.BeginUpload(session, (name,), truncate=True))
         self.contents[chunk_id := blake3(data).digest()] = data
-        self.ok(c.Publish(session, begun["upload"], Manifest(len(data), 0, chunk_id), begun["placement"],
-                          blake3(data).hexdigest() * has_digest))
+        self.ok(
+            c.Publish(
+                session,
+                begun["upload"],
+                Manifest(len(data), 0, chunk_id),
+                begun["placement"],
+                blake3(data).hexdigest() * has_digest,
+            )
+        )
         return str(self.machine.applied)
 
     def download(self, *reads):
         """Reports the complete download of each (session, name) in one entry."""
         opens = [(session, self.ok(c.OpenRead(session, (name,)))) for session, name in reads]
-        self.ok(c.ReadReport(tuple((session, one["open"], one["size"], one["size"], CLOSED, ((0, one["size"]),))
-                                   for session, one in opens)))
+        self.ok(
+            c.ReadReport(
+                tuple(
+                    (session, one["open"], one["size"], one["size"], CLOSED, ((0, one["size"]),))
+                    for session, one in opens
+                )
+            )
+        )
 
     def refuse(self, user, reason, detail="", times=1):
         failure = c.FailedOperation("upload_failed", reason, detail, times, user, "192.0.2.1:1", None, "/refused")

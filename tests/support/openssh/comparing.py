@@ -13,6 +13,7 @@ from tests.support.openssh.server_pair import Pair
 
 def run(folder: Path, work: Callable[[Pair], Awaitable[Any]]) -> Any:
     """With both servers."""
+
     async def main() -> Any:
         pair = Pair(folder)
         try:
@@ -20,6 +21,7 @@ def run(folder: Path, work: Callable[[Pair], Awaitable[Any]]) -> Any:
                 return await work(pair)
         finally:
             await pair.close()
+
     return asyncio.run(main())
 
 

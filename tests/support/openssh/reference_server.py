@@ -49,9 +49,22 @@ class Reference:
             (home / folder).mkdir(exist_ok=True)
             os.link(file, home / folder / name)
         process = await asyncio.create_subprocess_exec(
-            "/usr/sbin/chroot", f"--userspec={UID}:{UID}", str(home), "/.start/loader", "--library-path", "/.start",
-            "/.start/sftp-server", "-l", "QUIET", "-u", "0022",
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=1 << 24, env={"TZ": "UTC0"})
+            "/usr/sbin/chroot",
+            f"--userspec={UID}:{UID}",
+            str(home),
+            "/.start/loader",
+            "--library-path",
+            "/.start",
+            "/.start/sftp-server",
+            "-l",
+            "QUIET",
+            "-u",
+            "0022",
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            limit=1 << 24,
+            env={"TZ": "UTC0"},
+        )
         sftp = RawSftp(process, process.stdin, process.stdout, None)
         sftp.raw(b"\x01\x00\x00\x00\x03")
         sftp.extensions = (await sftp._packet())[1][4:]

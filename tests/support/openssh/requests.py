@@ -21,8 +21,15 @@ NEVER_GIVEN = b"\0\0\0\x7f"
 LONG_AGO = 1_000_000_000
 """Times after this are a clock's, and cannot be compared."""
 
-PLAIN = {p.OPENDIR: "opendir", p.STAT: "stat", p.LSTAT: "lstat", p.REALPATH: "realpath", p.READLINK: "readlink",
-         p.REMOVE: "remove", p.RMDIR: "rmdir"}
+PLAIN = {
+    p.OPENDIR: "opendir",
+    p.STAT: "stat",
+    p.LSTAT: "lstat",
+    p.REALPATH: "realpath",
+    p.READLINK: "readlink",
+    p.REMOVE: "remove",
+    p.RMDIR: "rmdir",
+}
 
 
 class Of(NamedTuple):
@@ -150,13 +157,17 @@ def opendir(path: str | bytes, gives: str = "d") -> Ask:
 
 def open_(path: str | bytes, flags: int, gives: str = "f", **attrs: int) -> Ask:
     """OPEN."""
-    return Ask(f"open {short(path)} {flags_text(flags)}{attrs or ''}", p.OPEN,
-               (s(path), struct.pack(">I", flags), encode_attrs(FileAttrs(**attrs))), gives)
+    return Ask(
+        f"open {short(path)} {flags_text(flags)}{attrs or ''}",
+        p.OPEN,
+        (s(path), struct.pack(">I", flags), encode_attrs(FileAttrs(**attrs))),
+        gives,
+    )
 
 
 def by_handle(kind: int, name: str) -> Ask:
     """CLOSE, FSTAT, READDIR."""
-    return Ask(f"{ {p.CLOSE: 'close', p.FSTAT: 'fstat', p.READDIR: 'readdir'}[kind]} {name}", kind, (Of(name),))
+    return Ask(f"{ {p.CLOSE: 'close', p.FSTAT: 'fstat', p.READDIR: 'readdir'}[kind] } {name}", kind, (Of(name),))
 
 
 def read(name: str, offset: int, length: int) -> Ask:
@@ -213,8 +224,14 @@ def hardlink(source: str | bytes, target: str | bytes) -> Ask:
 
 def copy(source: str, offset: int, length: int, target: str, to: int) -> Ask:
     """copy-data."""
-    return extended("copy-data", Of(source), struct.pack(">QQ", offset, length), Of(target), struct.pack(">Q", to),
-                    text=f"{source} {offset} {length} to {target} {to}")
+    return extended(
+        "copy-data",
+        Of(source),
+        struct.pack(">QQ", offset, length),
+        Of(target),
+        struct.pack(">Q", to),
+        text=f"{source} {offset} {length} to {target} {to}",
+    )
 
 
 def short(path: str | bytes) -> str:

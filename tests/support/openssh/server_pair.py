@@ -17,12 +17,23 @@ from tests.support.openssh.requests import Ask, Reply, Side
 from tests.support.session_model.world import TwoNodes
 
 THINGS: tuple[Ask, ...] = (
-    a.open_("file", a.PUT), a.write("f", 0, b"0123456789"), a.by_handle(p.CLOSE, "f"),
-    a.open_("other", a.PUT), a.write("f", 0, b"other"), a.by_handle(p.CLOSE, "f"),
-    a.mkdir("dir"), a.mkdir("full"),
-    a.open_("full/inner", a.PUT), a.write("f", 0, b"inner"), a.by_handle(p.CLOSE, "f"),
-    a.symlink("file", "tofile"), a.symlink("/full", "todir"), a.symlink("nowhere", "dangling"),
-    a.symlink("loop", "loop"), a.symlink("../../full/inner", "dir/up"), a.by_path(p.REMOVE, "dir/up"),
+    a.open_("file", a.PUT),
+    a.write("f", 0, b"0123456789"),
+    a.by_handle(p.CLOSE, "f"),
+    a.open_("other", a.PUT),
+    a.write("f", 0, b"other"),
+    a.by_handle(p.CLOSE, "f"),
+    a.mkdir("dir"),
+    a.mkdir("full"),
+    a.open_("full/inner", a.PUT),
+    a.write("f", 0, b"inner"),
+    a.by_handle(p.CLOSE, "f"),
+    a.symlink("file", "tofile"),
+    a.symlink("/full", "todir"),
+    a.symlink("nowhere", "dangling"),
+    a.symlink("loop", "loop"),
+    a.symlink("../../full/inner", "dir/up"),
+    a.by_path(p.REMOVE, "dir/up"),
 )
 """A file, an empty and a full directory, and links to a file, a directory, nothing, and itself."""
 
@@ -66,8 +77,11 @@ class Pair:
     async def changes(self) -> list[str]:
         """What is not the same in both homes."""
         theirs, ours = await self.homes()
-        return [f"{path!r:.60}: OpenSSH has {theirs.get(path)!r:.200}, raftmft {ours.get(path)!r:.200}"
-                for path in {**theirs, **ours} if theirs.get(path) != ours.get(path)]
+        return [
+            f"{path!r:.60}: OpenSSH has {theirs.get(path)!r:.200}, raftmft {ours.get(path)!r:.200}"
+            for path in {**theirs, **ours}
+            if theirs.get(path) != ours.get(path)
+        ]
 
     async def end(self) -> None:
         """Ends the sessions."""

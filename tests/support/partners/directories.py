@@ -64,8 +64,11 @@ class DirectoryPartner(Partner):
         (self.directory / path).unlink()
 
     def names(self) -> list[str]:
-        return sorted(os.path.relpath(f"{folder}/{name}", self.directory)
-                      for folder, _, names in os.walk(self.directory) for name in names)
+        return sorted(
+            os.path.relpath(f"{folder}/{name}", self.directory)
+            for folder, _, names in os.walk(self.directory)
+            for name in names
+        )
 
 
 @dataclass(frozen=True)
@@ -106,27 +109,59 @@ class BucketPartner(Partner):
 
 def on_sshd(sshd: Sshd) -> DirectoryPartner:
     directory = _new_directory(sshd.folder)
-    endpoint = Endpoint(kind=SFTP, host=HOST, port=sshd.port, addresses=[HOST], directory=str(directory),
-                        user=sshd.user, key=sshd.key.read_text(), host_keys=pins_in(sshd.host_key.read_text()))
+    endpoint = Endpoint(
+        kind=SFTP,
+        host=HOST,
+        port=sshd.port,
+        addresses=[HOST],
+        directory=str(directory),
+        user=sshd.user,
+        key=sshd.key.read_text(),
+        host_keys=pins_in(sshd.host_key.read_text()),
+    )
     url = f"sftp://{sshd.user}@{HOST}:{sshd.port}{directory}"
     return DirectoryPartner(endpoint, (url, "--host-key", str(sshd.host_key), "--key-file", str(sshd.key)), directory)
 
 
 def on_vsftpd(vsftpd: Vsftpd) -> DirectoryPartner:
     directory = _new_directory(vsftpd.root)
-    endpoint = Endpoint(kind=FTPS, host=HOST, port=vsftpd.port, addresses=[HOST], directory=str(directory),
-                        user=vsftpd.user, password=vsftpd.password, ca=vsftpd.ca_file.read_text(),
-                        is_implicit_tls=vsftpd.is_implicit)
-    arguments = (f"ftps://{vsftpd.user}@{vsftpd.address}{directory}", "--ca-file", str(vsftpd.ca_file),
-                 "--password-file", str(vsftpd.password_file), *["--implicit-tls"] * vsftpd.is_implicit)
+    endpoint = Endpoint(
+        kind=FTPS,
+        host=HOST,
+        port=vsftpd.port,
+        addresses=[HOST],
+        directory=str(directory),
+        user=vsftpd.user,
+        password=vsftpd.password,
+        ca=vsftpd.ca_file.read_text(),
+        is_implicit_tls=vsftpd.is_implicit,
+    )
+    arguments = (
+        f"ftps://{vsftpd.user}@{vsftpd.address}{directory}",
+        "--ca-file",
+        str(vsftpd.ca_file),
+        "--password-file",
+        str(vsftpd.password_file),
+        *["--implicit-tls"] * vsftpd.is_implicit,
+    )
     return DirectoryPartner(endpoint, arguments, directory)
 
 
 def on_minio(minio: Minio, port: int | None = None) -> BucketPartner:
     """Returns a prefix in a new bucket. `port` is that of a proxy."""
     bucket, port = minio.bucket(), port or minio.port
-    endpoint = Endpoint(kind=S3, host=HOST, port=port, addresses=[HOST], directory="outbox", user=ACCESS_KEY,
-                        password=SECRET_KEY, bucket=bucket, region="us-east-1", uses_tls=False)
+    endpoint = Endpoint(
+        kind=S3,
+        host=HOST,
+        port=port,
+        addresses=[HOST],
+        directory="outbox",
+        user=ACCESS_KEY,
+        password=SECRET_KEY,
+        bucket=bucket,
+        region="us-east-1",
+        uses_tls=False,
+    )
     url = f"http://{HOST}:{port}/{bucket}/outbox"
     return BucketPartner(endpoint, (url, "--credentials-file", str(minio.credentials_file)), minio)
 

@@ -76,8 +76,14 @@ def misreporting(folder: Path, habits: Habits) -> Iterator[DirectoryPartner]:
     has_started, stop, ports = threading.Event(), threading.Event(), []
 
     async def serve() -> None:
-        server = await asyncssh.listen(HOST, 0, server_host_keys=[key], authorized_client_keys=str(public),
-                                       gss_host=None, sftp_factory=lambda channel: _Files(channel, directory, habits))
+        server = await asyncssh.listen(
+            HOST,
+            0,
+            server_host_keys=[key],
+            authorized_client_keys=str(public),
+            gss_host=None,
+            sftp_factory=lambda channel: _Files(channel, directory, habits),
+        )
         ports.append(server.get_port())
         has_started.set()
         await asyncio.to_thread(stop.wait)
@@ -87,10 +93,18 @@ def misreporting(folder: Path, habits: Habits) -> Iterator[DirectoryPartner]:
     thread.start()
     try:
         assert has_started.wait(60)
-        endpoint = Endpoint(kind=SFTP, host=HOST, port=ports[0], addresses=[HOST], user="u", key=private.read_text(),
-                            host_keys=pins_in(public.read_text()))
-        yield DirectoryPartner(endpoint, (f"sftp://u@{HOST}:{ports[0]}", "--host-key", str(public), "--key-file",
-                                          str(private)), directory)
+        endpoint = Endpoint(
+            kind=SFTP,
+            host=HOST,
+            port=ports[0],
+            addresses=[HOST],
+            user="u",
+            key=private.read_text(),
+            host_keys=pins_in(public.read_text()),
+        )
+        yield DirectoryPartner(
+            endpoint, (f"sftp://u@{HOST}:{ports[0]}", "--host-key", str(public), "--key-file", str(private)), directory
+        )
     finally:
         stop.set()
         thread.join()

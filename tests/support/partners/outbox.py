@@ -158,15 +158,24 @@ class Outbox:
     # --- for servers -----------------------------------------------------------------------------
     def size_of(self, offer: Offer) -> int | None:
         size = len(offer.content)
-        return {Sizes.EXACT: size, Sizes.ZERO: 0, Sizes.TOO_SMALL: size * 3 // 4, Sizes.TOO_LARGE: size * 5 // 4,
-                Sizes.ABSENT: None}[self.habits.sizes]
+        return {
+            Sizes.EXACT: size,
+            Sizes.ZERO: 0,
+            Sizes.TOO_SMALL: size * 3 // 4,
+            Sizes.TOO_LARGE: size * 5 // 4,
+            Sizes.ABSENT: None,
+        }[self.habits.sizes]
 
     def mtime_of(self, offer: Offer, *, in_listing: bool = False) -> int | None:
         if not in_listing:
             self._clock_s += 1 / self.habits.answers_per_s
         mtime = offer.mtime + self.habits.shift_s
-        return {Times.EXACT: mtime, Times.ROUNDED: mtime - mtime % 60 if in_listing else mtime,
-                Times.NOW: int(self._clock_s), Times.ABSENT: None}[self.habits.times]
+        return {
+            Times.EXACT: mtime,
+            Times.ROUNDED: mtime - mtime % 60 if in_listing else mtime,
+            Times.NOW: int(self._clock_s),
+            Times.ABSENT: None,
+        }[self.habits.times]
 
     def is_directory(self, path: str) -> bool:
         return absolute(path) in ("/", HOME, DIRECTORY, *[ARCHIVE] * self._has_archive)
@@ -184,7 +193,7 @@ class Outbox:
             return dict(self._archived) if absolute(path) == ARCHIVE else {}, False
         self._clock_s += 1
         visible = self.visible()
-        listed = visible[:self.habits.max_listed]
+        listed = visible[: self.habits.max_listed]
         for offer in listed:
             offer.listings += 1
         self.was_truncated = len(listed) < len(visible)

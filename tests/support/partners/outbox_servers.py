@@ -86,8 +86,9 @@ class _SftpFiles(asyncssh.SFTPServer):
         mtime = self._outbox.mtime_of(offer, in_listing=in_listing)
         if offer.is_link and not follows_links:
             return asyncssh.SFTPAttrs(permissions=stat.S_IFLNK | 0o777, size=len(LINK_TARGET), atime=1, mtime=1)
-        return asyncssh.SFTPAttrs(permissions=stat.S_IFREG | 0o644, size=self._outbox.size_of(offer), atime=mtime,
-                                  mtime=mtime)
+        return asyncssh.SFTPAttrs(
+            permissions=stat.S_IFREG | 0o644, size=self._outbox.size_of(offer), atime=mtime, mtime=mtime
+        )
 
 
 @contextmanager
@@ -96,8 +97,15 @@ def sftp_server(outbox: Outbox) -> Iterator[dict[str, str]]:
 
     async def serve() -> None:
         stop = asyncio.Event()
-        server = await asyncssh.listen(HOST, 0, server_host_keys=[key], server_factory=_Login, gss_host=None,
-                                       config=None, sftp_factory=partial(_SftpFiles, outbox))
+        server = await asyncssh.listen(
+            HOST,
+            0,
+            server_host_keys=[key],
+            server_factory=_Login,
+            gss_host=None,
+            config=None,
+            sftp_factory=partial(_SftpFiles, outbox),
+        )
         started.set_result((server.get_port(), partial(asyncio.get_running_loop().call_soon_threadsafe, stop.set)))
         await stop.wait()
         server.close()
@@ -119,11 +127,21 @@ class _FtpsFiles:
         self._outbox = outbox
 
     def script(self) -> dict[str, Callable[[Session, str], object]]:
-        commands = {"PWD": lambda *_: f'257 "{HOME}" is the current directory', "CWD": self._change_directory,
-                    "MLSD": partial(self._list, self._facts), "LIST": partial(self._list, self._long_line),
-                    "NLST": partial(self._list, lambda name, _: name), "MLST": self._describe, "SIZE": self._size,
-                    "MDTM": self._time, "RETR": self._retrieve, "DELE": self._delete, "RNFR": self._rename_from,
-                    "RNTO": self._rename_to, "MKD": self._make_directory}
+        commands = {
+            "PWD": lambda *_: f'257 "{HOME}" is the current directory',
+            "CWD": self._change_directory,
+            "MLSD": partial(self._list, self._facts),
+            "LIST": partial(self._list, self._long_line),
+            "NLST": partial(self._list, lambda name, _: name),
+            "MLST": self._describe,
+            "SIZE": self._size,
+            "MDTM": self._time,
+            "RETR": self._retrieve,
+            "DELE": self._delete,
+            "RNFR": self._rename_from,
+            "RNTO": self._rename_to,
+            "MKD": self._make_directory,
+        }
         return {verb: partial(self._answer, command) for verb, command in commands.items()}
 
     def _answer(self, command: Callable[[Session, str], str | None], session: Session, argument: str) -> str | None:
@@ -145,8 +163,11 @@ class _FtpsFiles:
         return f"226 Output truncated to {len(files)} matches" if is_truncated else reply  # as Pure-FTPd does
 
     def _describe(self, _: Session, path: str) -> str:
-        line = (f"Type=dir; {path}" if self._outbox.is_directory(path)
-                else self._facts(path, self._outbox.find(path), in_listing=False))
+        line = (
+            f"Type=dir; {path}"
+            if self._outbox.is_directory(path)
+            else self._facts(path, self._outbox.find(path), in_listing=False)
+        )
         return f"250-Listing\r\n {line}\r\n250 End"
 
     def _size(self, _: Session, path: str) -> str:
@@ -185,8 +206,12 @@ class _FtpsFiles:
         if offer.is_link:
             return f"Type=OS.unix=slink:{LINK_TARGET};Size={len(LINK_TARGET)};Modify={_timestamp(1)}; {name}"
         size, mtime = self._outbox.size_of(offer), self._outbox.mtime_of(offer, in_listing=in_listing)
-        return ("Type=file;" + ("" if size is None else f"Size={size};")
-                + ("" if mtime is None else f"Modify={_timestamp(mtime)};") + f" {name}")
+        return (
+            "Type=file;"
+            + ("" if size is None else f"Size={size};")
+            + ("" if mtime is None else f"Modify={_timestamp(mtime)};")
+            + f" {name}"
+        )
 
     def _long_line(self, name: str, offer: Offer) -> str:
         if offer.is_link:

@@ -83,8 +83,9 @@ class Tinyproxy(RealProxy):
 
     scheme = "http"
 
-    def __init__(self, folder: Path, lines: Sequence[str] = (), *, has_login: bool = True,
-                 host: str = "127.0.0.1") -> None:
+    def __init__(
+        self, folder: Path, lines: Sequence[str] = (), *, has_login: bool = True, host: str = "127.0.0.1"
+    ) -> None:
         super().__init__(folder, has_login=has_login, host=host)
         self._lines = [*lines, *[f"BasicAuth {USER} {PASSWORD}"] * has_login]
 
@@ -98,8 +99,14 @@ class Microsocks(RealProxy):
     scheme = "socks5"
 
     def _command(self) -> list[str]:
-        return [_program("microsocks", "microsocks"), "-i", self.host, "-p", str(self.port),
-                *["-u", USER, "-P", PASSWORD] * self.has_login]
+        return [
+            _program("microsocks", "microsocks"),
+            "-i",
+            self.host,
+            "-p",
+            str(self.port),
+            *["-u", USER, "-P", PASSWORD] * self.has_login,
+        ]
 
 
 def _program(name: str, package: str) -> str:

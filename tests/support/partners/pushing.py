@@ -50,11 +50,19 @@ class Event:
             elif request == "rewind":
                 self.position = 0
             elif request == "read":
-                replies.append(self.content[self.position:self.position + PIECE_BYTES])
+                replies.append(self.content[self.position : self.position + PIECE_BYTES])
                 self.position += len(replies[-1])
 
-        task = Task(self.target.hex(), f".{self._attempts}.part" * self.is_temporary, ".old.part", self.overwrite,
-                    "scope", self.committed, 600, rename_pauses_s=(0,))
+        task = Task(
+            self.target.hex(),
+            f".{self._attempts}.part" * self.is_temporary,
+            ".old.part",
+            self.overwrite,
+            "scope",
+            self.committed,
+            600,
+            rename_pauses_s=(0,),
+        )
         node: Any = SimpleNamespace(send=send, receive=lambda: [replies.pop()])
 
         async def deliver() -> None:
@@ -69,6 +77,7 @@ class Event:
 
     def kill_at(self, position: int) -> None:
         """Makes one attempt that dies when it asks for the content at this position."""
+
         def die(request: str) -> None:
             if request == "read" and self.position >= position:
                 raise Killed

@@ -54,8 +54,9 @@ class ScriptedServer(socketserver.ThreadingTCPServer):
         self.sessions: list[Session] = []
         self.is_closing = False
         """Ends the sessions that `hang_up` cannot reach: those that are starting or in their TLS handshake."""
-        self.endpoint = Endpoint(kind=FTPS, host=HOST, port=self.server_address[1], addresses=[HOST], user="u",
-                                 password=PASSWORD, ca=CA_PEM)
+        self.endpoint = Endpoint(
+            kind=FTPS, host=HOST, port=self.server_address[1], addresses=[HOST], user="u", password=PASSWORD, ca=CA_PEM
+        )
 
     def __enter__(self) -> ScriptedServer:
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -171,7 +172,7 @@ class Session(socketserver.BaseRequestHandler):
 
     def do_LIST(self, argument: str, *, names_only: bool = False) -> str:
         prefix = self.directory.rstrip("/") + "/"
-        names = sorted({path[len(prefix):].partition("/")[0] for path in self.server.files if path.startswith(prefix)})
+        names = sorted({path[len(prefix) :].partition("/")[0] for path in self.server.files if path.startswith(prefix)})
         if argument or not names:
             return "450 No files found"
         lines = names if names_only else [self._line(prefix + name, name) for name in names]
@@ -217,7 +218,9 @@ class Session(socketserver.BaseRequestHandler):
     def _line(self, path: str, name: str) -> str:
         content: Any = self.server.files.get(path)
         is_file, size = content is not None, len(content or b"")
-        return {"mlsd": f"Type={'file' if is_file else 'dir'};Size={size};Modify={MODIFIED}.250; {name}",
-                "unix": f"{'-' if is_file else 'd'}rw-r--r--   1 owner  domain users {size:8} Sep  9  2001 {name}",
-                "dos": f"09-09-01  01:46AM {f'{size:20}' if is_file else '      <DIR>         '} {name}",
-                "other": f"QSYS {size} 09.09.01 *STMF {name}"}[self.server.style]
+        return {
+            "mlsd": f"Type={'file' if is_file else 'dir'};Size={size};Modify={MODIFIED}.250; {name}",
+            "unix": f"{'-' if is_file else 'd'}rw-r--r--   1 owner  domain users {size:8} Sep  9  2001 {name}",
+            "dos": f"09-09-01  01:46AM {f'{size:20}' if is_file else '      <DIR>         '} {name}",
+            "other": f"QSYS {size} 09.09.01 *STMF {name}",
+        }[self.server.style]

@@ -65,7 +65,7 @@ class ScriptedSftp:
         if kind == sftp.FXP_OPEN:
             return sftp.FXP_HANDLE, String(name)
         if kind == sftp.FXP_READ:
-            data = (self.files[name] or b"")[packet.get_uint64():][:packet.get_uint32()]
+            data = (self.files[name] or b"")[packet.get_uint64() :][: packet.get_uint32()]
             return (sftp.FXP_DATA, String(data)) if data else status(sftp.FX_EOF, self.status_text)
         if kind == sftp.FXP_REMOVE:
             del self.files[name]
@@ -77,17 +77,33 @@ class ScriptedSftp:
 
     def _attributes(self, name: bytes, flags: int) -> bytes:
         content = self.files.get(name)
-        fields = {sftp.FILEXFER_ATTR_SIZE: UInt64(len(content or b"")),
-                  sftp.FILEXFER_ATTR_PERMISSIONS: UInt32(stat.S_IFDIR if content is None else stat.S_IFREG),
-                  sftp.FILEXFER_ATTR_ACMODTIME: UInt32(MTIME) * 2}
+        fields = {
+            sftp.FILEXFER_ATTR_SIZE: UInt64(len(content or b"")),
+            sftp.FILEXFER_ATTR_PERMISSIONS: UInt32(stat.S_IFDIR if content is None else stat.S_IFREG),
+            sftp.FILEXFER_ATTR_ACMODTIME: UInt32(MTIME) * 2,
+        }
         return UInt32(flags) + b"".join(value for flag, value in fields.items() if flags & flag)
 
     async def _serve(self) -> None:
         key = asyncssh.generate_private_key("ssh-ed25519")
-        server = await asyncssh.listen(HOST, 0, server_host_keys=[key], gss_host=None, encoding=None,
-                                       password_auth=False, server_factory=lambda: _Login(self))
-        self.endpoint = Endpoint(kind=SFTP, host=HOST, port=server.get_port(), addresses=[HOST], user="u",
-                                 password=PASSWORD, host_keys=[key.get_fingerprint()])
+        server = await asyncssh.listen(
+            HOST,
+            0,
+            server_host_keys=[key],
+            gss_host=None,
+            encoding=None,
+            password_auth=False,
+            server_factory=lambda: _Login(self),
+        )
+        self.endpoint = Endpoint(
+            kind=SFTP,
+            host=HOST,
+            port=server.get_port(),
+            addresses=[HOST],
+            user="u",
+            password=PASSWORD,
+            host_keys=[key.get_fingerprint()],
+        )
         self._has_started.set()
         await asyncio.to_thread(self._stop.wait)
         server.close()

@@ -15,10 +15,13 @@ from tests.support.repository.servers import Minio
 def assume_role(minio: Minio) -> dict[str, Any]:
     """Returns new keys, which MinIO accepts for 15 minutes, in the program's format."""
     form = {"Action": "AssumeRole", "Version": "2011-06-15", "DurationSeconds": "900"}
-    _, body = minio.request("POST", "/", urlencode(form).encode(),
-                            {"Content-Type": "application/x-www-form-urlencoded"}, "sts")
-    return {"Version": 1} | {tag: re.findall(f"<{tag}>(.*?)<", body.decode())[0]
-                             for tag in ("AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration")}
+    _, body = minio.request(
+        "POST", "/", urlencode(form).encode(), {"Content-Type": "application/x-www-form-urlencoded"}, "sts"
+    )
+    return {"Version": 1} | {
+        tag: re.findall(f"<{tag}>(.*?)<", body.decode())[0]
+        for tag in ("AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration")
+    }
 
 
 class KeyProgram:

@@ -40,8 +40,15 @@ class Vsftpd:
 
     user = "ftp"
 
-    def __init__(self, folder: Path, *, is_implicit: bool = False, options: Mapping[str, str] | None = None,
-                 ca: trustme.CA | None = None, certificate: trustme.LeafCert | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        is_implicit: bool = False,
+        options: Mapping[str, str] | None = None,
+        ca: trustme.CA | None = None,
+        certificate: trustme.LeafCert | None = None,
+    ) -> None:
         if VSFTPD is None:
             raise FileNotFoundError("vsftpd is missing: ./scripts/setup test-all")
         self.folder, self.root, self.is_implicit = folder, folder / "root", is_implicit
@@ -74,8 +81,14 @@ class Vsftpd:
             command = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", *command]
         libraries = os.pathsep.join(map(str, _UNPACKED.glob("usr/lib/*-linux-*")))
         with open(self.folder / "output", "wb") as output:  # vsftpd writes its start-up errors to descriptor 0
-            self.process = subprocess.Popen(command, env={"PATH": os.defpath, "LD_LIBRARY_PATH": libraries},
-                                            stdin=output, stdout=output, stderr=output, start_new_session=True)
+            self.process = subprocess.Popen(
+                command,
+                env={"PATH": os.defpath, "LD_LIBRARY_PATH": libraries},
+                stdin=output,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
         try:
             wait_for("vsftpd", self._is_ready)
         except BaseException:
@@ -100,15 +113,38 @@ class Vsftpd:
         return descendants(self.process.pid)
 
     def _settings(self) -> dict[str, object]:
-        enabled = ["listen", "run_as_launching_user", "anonymous_enable", "secure_email_list_enable", "write_enable",
-                   "anon_upload_enable", "anon_mkdir_write_enable", "anon_other_write_enable", "ssl_enable",
-                   "allow_anon_ssl", "force_anon_logins_ssl", "force_anon_data_ssl", "xferlog_enable"]
+        enabled = [
+            "listen",
+            "run_as_launching_user",
+            "anonymous_enable",
+            "secure_email_list_enable",
+            "write_enable",
+            "anon_upload_enable",
+            "anon_mkdir_write_enable",
+            "anon_other_write_enable",
+            "ssl_enable",
+            "allow_anon_ssl",
+            "force_anon_logins_ssl",
+            "force_anon_data_ssl",
+            "xferlog_enable",
+        ]
         disabled = ["background", "anon_world_readable_only", "seccomp_sandbox", "isolate", "isolate_network"]
-        return {**dict.fromkeys(enabled, "YES"), **dict.fromkeys(disabled, "NO"),
-                "listen_address": HOST, "listen_port": self.port, "implicit_ssl": "YES" if self.is_implicit else "NO",
-                "anon_root": self.root, "anon_umask": "022", "email_password_file": self.password_file,
-                "rsa_cert_file": self.folder / "server.pem", "ssl_ciphers": "HIGH", "vsftpd_log_file": self.log,
-                "ftp_username": pwd.getpwuid(os.getuid()).pw_name, "delay_failed_login": 0, "max_per_ip": 0}
+        return {
+            **dict.fromkeys(enabled, "YES"),
+            **dict.fromkeys(disabled, "NO"),
+            "listen_address": HOST,
+            "listen_port": self.port,
+            "implicit_ssl": "YES" if self.is_implicit else "NO",
+            "anon_root": self.root,
+            "anon_umask": "022",
+            "email_password_file": self.password_file,
+            "rsa_cert_file": self.folder / "server.pem",
+            "ssl_ciphers": "HIGH",
+            "vsftpd_log_file": self.log,
+            "ftp_username": pwd.getpwuid(os.getuid()).pw_name,
+            "delay_failed_login": 0,
+            "max_per_ip": 0,
+        }
 
     def _is_ready(self) -> bool:
         assert self.process.poll() is None, (self.folder / "output").read_text()

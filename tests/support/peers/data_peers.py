@@ -79,8 +79,17 @@ def run(folder: Path, names: str, scenario: Callable[..., Awaitable[None]]) -> N
         members = [Member(folder, name) for name in names]
         for member in members:
             others = {one.name: Peer(*one.listening.getsockname(), True) for one in members if one is not member}
-            member.update(Members(member.name, CLUSTER, 3, [StorageMember(name, 1) for name in names], others,
-                                  {one.fingerprint: one.name for one in members}, False))
+            member.update(
+                Members(
+                    member.name,
+                    CLUSTER,
+                    3,
+                    [StorageMember(name, 1) for name in names],
+                    others,
+                    {one.fingerprint: one.name for one in members},
+                    False,
+                )
+            )
         try:
             await asyncio.wait_for(scenario(*members), GUARD_S)
         finally:

@@ -41,8 +41,9 @@ def make_files(folder: Path, member: str, authority: certificates.Issued) -> tup
 
 def make_self(folder: Path, member: str, authority: certificates.Issued) -> tuple[LocalIdentity, str]:
     files, fingerprint = make_files(folder, member, authority)
-    return LocalIdentity(member, CLUSTER, certificates.server_context(files),
-                         certificates.client_context(files)), fingerprint
+    return LocalIdentity(
+        member, CLUSTER, certificates.server_context(files), certificates.client_context(files)
+    ), fingerprint
 
 
 @dataclass
@@ -163,35 +164,62 @@ class Node:
         self.relayed: list = []
         self.damaged: list = []
         self.local_chunks, timings = LocalChunks(storage), cluster.timings
-        self.links = PeerLinks(self.me, self.others, lambda: cluster.directory,
-                               on_up=lambda m: self.events.append(("up", m)), on_down=self.on_down,
-                               **timings.get("links", {}))
+        self.links = PeerLinks(
+            self.me,
+            self.others,
+            lambda: cluster.directory,
+            on_up=lambda m: self.events.append(("up", m)),
+            on_down=self.on_down,
+            **timings.get("links", {}),
+        )
         self.pool = BulkPool(self.dial_bulk, **timings.get("pool", {}))
         self.forwarding = Forwarding(name, self.pool.chain, lambda m: m in cluster.directory.values())
-        self.server = BulkServer(self.local_chunks, on_damaged=lambda i: self.damaged.append((name, i)),
-                                 forwarding=self.forwarding)
-        self.replicator = Replicator(name, self.pool.chain, lambda m: m in self.links.connected(), self.links.hears,
-                                     cluster.ranking, timings=PutTimings(**timings.get("puts", {})))
-        self.fetcher = Fetcher(name, self.pool.get, self.local_chunks, lambda m: m in self.links.connected(),
-                               cluster.ranking, on_damaged=lambda m, i: self.damaged.append((m, i)),
-                               get_many=self.pool.get_many)
-        self.listener = PeerListener(self.me, lambda: cluster.directory, on_control=self.links.serve,
-                                     on_bulk=self.server.serve, on_relay=self.take_relay,
-                                     **timings.get("listener", {}))
+        self.server = BulkServer(
+            self.local_chunks, on_damaged=lambda i: self.damaged.append((name, i)), forwarding=self.forwarding
+        )
+        self.replicator = Replicator(
+            name,
+            self.pool.chain,
+            lambda m: m in self.links.connected(),
+            self.links.hears,
+            cluster.ranking,
+            timings=PutTimings(**timings.get("puts", {})),
+        )
+        self.fetcher = Fetcher(
+            name,
+            self.pool.get,
+            self.local_chunks,
+            lambda m: m in self.links.connected(),
+            cluster.ranking,
+            on_damaged=lambda m, i: self.damaged.append((m, i)),
+            get_many=self.pool.get_many,
+        )
+        self.listener = PeerListener(
+            self.me,
+            lambda: cluster.directory,
+            on_control=self.links.serve,
+            on_bulk=self.server.serve,
+            on_relay=self.take_relay,
+            **timings.get("listener", {}),
+        )
         self.scope = trio.CancelScope()
         self.stopped = trio.Event()
 
     def others(self) -> dict[str, tuple[str, int]]:
-        return {n.name: n.address for n in self.cluster.nodes.values()
-                if n.name != self.name and n.fingerprint in self.cluster.directory}
+        return {
+            n.name: n.address
+            for n in self.cluster.nodes.values()
+            if n.name != self.name and n.fingerprint in self.cluster.directory
+        }
 
     def on_down(self, member: str) -> None:
         self.events.append(("down", member))
         self.pool.cut_off(member)
 
     async def dial_bulk(self, member: str):
-        return await hello.dial(self.me, member, self.cluster.nodes[member].address, peer.BULK,
-                                lambda: self.cluster.directory)
+        return await hello.dial(
+            self.me, member, self.cluster.nodes[member].address, peer.BULK, lambda: self.cluster.directory
+        )
 
     async def take_relay(self, sock, on_verified) -> None:
         self.relayed.append(sock)
@@ -231,8 +259,12 @@ async def until(condition: Callable[[], object], timeout_s: float = GUARD_S) -> 
 
 
 @asynccontextmanager
-async def cluster_of(folder: Path, *names: str, storage: Callable[[str], object] = lambda name: MemoryStorage(),
-                     **timings: dict[str, float]) -> AsyncIterator[Cluster]:
+async def cluster_of(
+    folder: Path,
+    *names: str,
+    storage: Callable[[str], object] = lambda name: MemoryStorage(),
+    **timings: dict[str, float],
+) -> AsyncIterator[Cluster]:
     """A running cluster, every pair linked. `timings` has arguments for its `links`, `pool`, `listener` and `puts`."""
     cluster = Cluster(folder, **timings)
     for name in names:

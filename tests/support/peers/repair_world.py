@@ -28,17 +28,27 @@ class World:
         self.owned = lambda chunk_id: True
         self.storage = MemoryStorage()
         self.local_chunks = LocalChunks(self.storage)
-        self.fetcher = Fetcher("n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"),
-                               get_many=self.get_many)
+        self.fetcher = Fetcher(
+            "n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"), get_many=self.get_many
+        )
         self.batches: list[int] = []
         self.path = folder / "held"
         self.times = {"settle_s": 0.0, "period_s": 0.02, "retry_s": 0.02, **times}
         self.repairer = self.make()
 
     def make(self) -> Repairer:
-        return Repairer(self.since, lambda i: self.owned(i), lambda: self.applied, self.local_chunks, self.fetcher,
-                        Marker(self.path), placement=lambda: self.placement, copies=self.count_copies,
-                        queue=RepairQueue(self.path.with_name("queue")), **self.times)
+        return Repairer(
+            self.since,
+            lambda i: self.owned(i),
+            lambda: self.applied,
+            self.local_chunks,
+            self.fetcher,
+            Marker(self.path),
+            placement=lambda: self.placement,
+            copies=self.count_copies,
+            queue=RepairQueue(self.path.with_name("queue")),
+            **self.times,
+        )
 
     async def count_copies(self, ids: list[bytes]) -> list[int]:
         await trio.lowlevel.checkpoint()

@@ -119,15 +119,24 @@ class Host:
                 machine = StoredMachine(self.machine, self.data_dir.state, cluster.snapshots == "files")
                 files.callback(lambda: machine.db.close())
             self.began_with = machine.applied
-            replica = Replica(self.name, cluster.names, journal, machine, timing=QUICK,
-                              rng=Random(cluster.rng.random()), snapshots=folder.held)
+            replica = Replica(
+                self.name,
+                cluster.names,
+                journal,
+                machine,
+                timing=QUICK,
+                rng=Random(cluster.rng.random()),
+                snapshots=folder.held,
+            )
             self.driver = RaftDriver(replica, lambda member, body: cluster.send(self.name, member, body))
             if cluster.snapshots:
-                self.checkpointer = Checkpointer(self.driver, machine, self.data_dir.state, checkpoint,
-                                                 look_every_s=0.02)
+                self.checkpointer = Checkpointer(
+                    self.driver, machine, self.data_dir.state, checkpoint, look_every_s=0.02
+                )
                 files.callback(self.checkpointer.close)
-                self.snapshotter = Snapshotter(self.driver, folder, self.checkpointer, cluster.fetch,
-                                               **cluster.snapshot_timings)
+                self.snapshotter = Snapshotter(
+                    self.driver, folder, self.checkpointer, cluster.fetch, **cluster.snapshot_timings
+                )
             self._files = files.pop_all()
             on_failure.pop_all()
         self._scope, self._ended = trio.CancelScope(), trio.Event()

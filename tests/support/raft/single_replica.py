@@ -38,15 +38,17 @@ ROUTINE, URGENT = Envelope(NoOp(b"file traffic")), Envelope(UserAdd("alice"))
 class Bench:
     """One replica, messages by hand, time by hand."""
 
-    def __init__(self, me: str = "b", ids: list[str] = IDS, disk: SimDisk | None = None,
-                 machine: MemoryMachine | None = None) -> None:
+    def __init__(
+        self, me: str = "b", ids: list[str] = IDS, disk: SimDisk | None = None, machine: MemoryMachine | None = None
+    ) -> None:
         self.disk, self.now = disk or SimDisk(), 1000.0
         self.machine = machine or MemoryMachine()
         self.ids, self.me = ids, me
 
     def start(self) -> Bench:
-        self.replica = Replica(self.me, self.ids, Journal("j", disk=self.disk), self.machine, rng=Random(1),
-                               wall_ms=lambda: 5)
+        self.replica = Replica(
+            self.me, self.ids, Journal("j", disk=self.disk), self.machine, rng=Random(1), wall_ms=lambda: 5
+        )
         for other in self.ids:
             if other != self.me:
                 self.replica.connected(other)

@@ -44,8 +44,9 @@ class Bus(Transport):
 class Stock(SyncObj):
     def __init__(self, me, ids, **conf):
         conf = {"autoTick": False, "appendEntriesUseBatch": True, **conf}
-        super().__init__(Node(me), [Node(i) for i in ids if i != me], SyncObjConf(**conf), nodeClass=Node,
-                         transportClass=Bus)
+        super().__init__(
+            Node(me), [Node(i) for i in ids if i != me], SyncObjConf(**conf), nodeClass=Node, transportClass=Bus
+        )
         self.values = []
 
     @property
@@ -97,8 +98,15 @@ def leader(nodes):
 
 
 def append(node, entries, prev, prev_term=0, term=1, commit=1):
-    node.take("a", type="append_entries", term=term, commit_index=commit, entries=entries, prevLogIdx=prev,
-              prevLogTerm=prev_term)
+    node.take(
+        "a",
+        type="append_entries",
+        term=term,
+        commit_index=commit,
+        entries=entries,
+        prevLogIdx=prev,
+        prevLogTerm=prev_term,
+    )
 
 
 def alone(journal, dump=None, **conf):
@@ -185,7 +193,8 @@ def elections(out: dict[str, bool]) -> None:
     first.put(1)
     run([first], 1)
     out["an unsupported version is skipped and all behind it is counted wrong"] = (
-        first.values.count(1) != 1 or first.raftLastApplied != first.raftCommitIndex)
+        first.values.count(1) != 1 or first.raftLastApplied != first.raftCommitIndex
+    )
 
 
 def files(out: dict[str, bool], directory: str) -> None:

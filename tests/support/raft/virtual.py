@@ -33,8 +33,15 @@ class Member:
         self.stopped = self.hangs = False
         self.syncing: Work | None = None
         self.inbox: deque[tuple[str, bytes]] = deque()
-        self.replica = Replica(name, world.names, Journal("journal", disk=SimDisk()), self.machine, timing=Timing(),
-                               rng=Random(world.rng.random()), wall_ms=self.wall_ms)
+        self.replica = Replica(
+            name,
+            world.names,
+            Journal("journal", disk=SimDisk()),
+            self.machine,
+            timing=Timing(),
+            rng=Random(world.rng.random()),
+            wall_ms=self.wall_ms,
+        )
 
     def wall_ms(self) -> int:
         return int((self.world.now + self.wall_jump_s) * 1000)

@@ -11,7 +11,7 @@ from tests.support.repository.memory import blobs, flipped
 DAMAGE: dict[str, Callable[[bytes], bytes | None]] = {
     "missing": lambda data: None,
     "empty": lambda data: b"",
-    "truncated": lambda data: data[:len(data) // 2],
+    "truncated": lambda data: data[: len(data) // 2],
     "flipped magic": lambda data: flipped(data, 0),
     "flipped version": lambda data: flipped(data, 11),
     "flipped middle": lambda data: flipped(data, len(data) // 2),

@@ -51,7 +51,7 @@ class Reader:
         start, offset = len(data) - 4 - int.from_bytes(data[-4:]), 12
         trailer = cipher.decrypt(start.to_bytes(12), data[start:-4], data[:12])
         for blob_id, length, encoding in struct.iter_unpack(">32sIB", trailer):
-            plain = cipher.decrypt(offset.to_bytes(12), data[offset:offset + length], blob_id)
+            plain = cipher.decrypt(offset.to_bytes(12), data[offset : offset + length], blob_id)
             blob = zlib.decompress(plain) if encoding == 1 else plain
             assert blake3(blob).digest() == blob_id
             yield blob_id, blob
@@ -59,7 +59,7 @@ class Reader:
 
     def expand(self, depth: int, ids: bytes) -> list[bytes]:
         """Returns the blobs of a list, or the stored chunks of a file."""
-        blobs = [self.blobs[ids[at:at + 32]] for at in range(0, len(ids), 32)]
+        blobs = [self.blobs[ids[at : at + 32]] for at in range(0, len(ids), 32)]
         return self.expand(depth - 1, b"".join(blobs)) if depth else blobs
 
     def files(self) -> dict[bytes, bytes]:
@@ -79,17 +79,23 @@ class Reader:
                 roots = db.execute("SELECT name, home FROM users UNION ALL SELECT ':' || name, id FROM folders")
                 return dict(file for name, root in roots for file in self.walk(db, keys, name.encode(), root))
 
-    def walk(self, db: sqlite3.Connection, keys: dict[bytes, AESGCM], path: bytes,
-             directory: int) -> Iterator[tuple[bytes, bytes]]:
+    def walk(
+        self, db: sqlite3.Connection, keys: dict[bytes, AESGCM], path: bytes, directory: int
+    ) -> Iterator[tuple[bytes, bytes]]:
         for name, inode, kind, size, depth, ids, digest in db.execute(
-                "SELECT d.name, i.id, i.kind, i.size, i.depth, i.ids, i.digest "
-                "FROM dentries d JOIN inodes i ON i.id = d.inode WHERE d.parent = ?", (directory,)):
+            "SELECT d.name, i.id, i.kind, i.size, i.depth, i.ids, i.digest "
+            "FROM dentries d JOIN inodes i ON i.id = d.inode WHERE d.parent = ?",
+            (directory,),
+        ):
             if kind == 0:
                 yield from self.walk(db, keys, path + b"/" + name, inode)
             elif kind == 1:
-                content = b"".join(chunk if len(chunk) == min(MIB, size - number * MIB)
-                                   else keys[chunk[:8]].decrypt(chunk[8:20], chunk[20:], None)
-                                   for number, chunk in enumerate(self.expand(depth, ids)))
+                content = b"".join(
+                    chunk
+                    if len(chunk) == min(MIB, size - number * MIB)
+                    else keys[chunk[:8]].decrypt(chunk[8:20], chunk[20:], None)
+                    for number, chunk in enumerate(self.expand(depth, ids))
+                )
                 assert digest in ("", blake3(content).hexdigest())
                 yield path + b"/" + name, content
 
@@ -100,7 +106,7 @@ def content_keys(db: sqlite3.Connection, cluster_key: bytes) -> dict[bytes, AESG
         cipher = ChaCha20Poly1305(derive("raftmft 2026-01 sealed secret v1", cluster_key))
         vault = cipher.decrypt(sealed[1:13], sealed[13:], b"vault")
         for at in range(0, len(vault), 32):
-            secret = derive("raftmft 2026-12 key of stored content v1", vault[at:at + 32])
+            secret = derive("raftmft 2026-12 key of stored content v1", vault[at : at + 32])
             name = derive("raftmft 2026-12 key name of stored content v1", secret)[:8]
             keys[name] = AESGCM(derive("raftmft 2026-12 encryption of stored content v1", secret))
     return keys

@@ -64,8 +64,9 @@ class Member:
         return self.world.machine.backups.target("t")
 
     def configure(self, **changes: Any) -> None:
-        self.world.ok(c.BackupTargetSet("t", self.target.version, replace(self.target.settings, **changes).encode(),
-                                        b""))
+        self.world.ok(
+            c.BackupTargetSet("t", self.target.version, replace(self.target.settings, **changes).encode(), b"")
+        )
 
     def checkpoint(self) -> None:
         """Makes the present state the one that runs save."""
@@ -99,8 +100,10 @@ class Member:
                 ids = {each for piece in contents_of(repository, snapshot) for each in piece}
                 wanted = ids if with_content else ids.intersection(self.audit_packs())
                 assert dict(repository.read_many(wanted)) == {each: self.chunks[each] for each in wanted}
-                assert (path.read_bytes(), cluster_key_of(repository, snapshot)) == (self.saved[snapshot_id],
-                                                                                     CLUSTER_KEY)
+                assert (path.read_bytes(), cluster_key_of(repository, snapshot)) == (
+                    self.saved[snapshot_id],
+                    CLUSTER_KEY,
+                )
             except RaftmftError:
                 return False
         return True
@@ -121,18 +124,30 @@ class Member:
             pass
 
         async def send(agent: Any, ids: list[bytes], _: int) -> tuple[int, list[bytes]]:
-            return sum(agent.repository.write_pack((each, self.chunks[each]) for each in ids[at:at + CHUNKS_PER_PACK])
-                       for at in range(0, len(ids), CHUNKS_PER_PACK)), []
+            return sum(
+                agent.repository.write_pack((each, self.chunks[each]) for each in ids[at : at + CHUNKS_PER_PACK])
+                for at in range(0, len(ids), CHUNKS_PER_PACK)
+            ), []
 
         image = SimpleNamespace(path=self._image, sums=block_ids(self._image))
         return SimpleNamespace(
-            me=ME, machine=self.world.machine, epoch=SimpleNamespace(value=value, barrier=barrier),
+            me=ME,
+            machine=self.world.machine,
+            epoch=SimpleNamespace(value=value, barrier=barrier),
             driver=SimpleNamespace(status=lambda: SimpleNamespace(term=1)),
-            view=SimpleNamespace(is_busy=lambda: False, storing=lambda: [SimpleNamespace(id=ME)], replicas=lambda: 1,
-                                 member=lambda _: None),
-            keys=SimpleNamespace(present=lambda: CLUSTER_KEY), settings=SimpleNamespace(for_clients={}),
-            in_use=SimpleNamespace(consulting=nullcontext), uploader=SimpleNamespace(send=send, chunk=None),
-            snapshotter=SimpleNamespace(pinned=lambda: nullcontext(image)), losses=SimpleNamespace(confirm=None))
+            view=SimpleNamespace(
+                is_busy=lambda: False,
+                storing=lambda: [SimpleNamespace(id=ME)],
+                replicas=lambda: 1,
+                member=lambda _: None,
+            ),
+            keys=SimpleNamespace(present=lambda: CLUSTER_KEY),
+            settings=SimpleNamespace(for_clients={}),
+            in_use=SimpleNamespace(consulting=nullcontext),
+            uploader=SimpleNamespace(send=send, chunk=None),
+            snapshotter=SimpleNamespace(pinned=lambda: nullcontext(image)),
+            losses=SimpleNamespace(confirm=None),
+        )
 
     @asynccontextmanager
     async def _agent(self, _: str) -> AsyncIterator[Any]:
@@ -155,8 +170,14 @@ class _Agent:
         self.repository, self._scratch = repository, scratch
         self.shared: dict[str, Any] = {}
 
-    async def call(self, function: str, arguments: dict[str, Any] | None = None,
-                   callbacks: dict[str, Callable[..., Any]] | None = None, *, background: bool = True) -> Any:
+    async def call(
+        self,
+        function: str,
+        arguments: dict[str, Any] | None = None,
+        callbacks: dict[str, Callable[..., Any]] | None = None,
+        *,
+        background: bool = True,
+    ) -> Any:
         def ask(name: str, *values: Any) -> Any:
             try:
                 callbacks[name](*values).send(None)
@@ -165,6 +186,12 @@ class _Agent:
             raise AssertionError(f"the callback {name} waits")
 
         module, _, name = function.partition(":")
-        task = SimpleNamespace(repository=self.repository, scratch=self._scratch, shared=self.shared, ask=ask,
-                               pacer=SimpleNamespace(), progress=no_progress)
+        task = SimpleNamespace(
+            repository=self.repository,
+            scratch=self._scratch,
+            shared=self.shared,
+            ask=ask,
+            pacer=SimpleNamespace(),
+            progress=no_progress,
+        )
         return getattr(importlib.import_module(module), name)(task, **arguments or {})

@@ -55,7 +55,7 @@ class MemoryStorage:
             raise base.missing(self, name)
         if name in self.refused:
             raise base.ObjectUnreadable(self, name, "access is denied")
-        return self.objects[name][offset:None if length is None else offset + length]
+        return self.objects[name][offset : None if length is None else offset + length]
 
     def list(self, prefix: str) -> Iterator[tuple[str, int]]:
         self._call("list", prefix)
@@ -114,12 +114,22 @@ def info_at(time_ms: int) -> SnapshotInfo:
 
 def block_ids(state: Path) -> bytes:
     data = state.read_bytes()
-    return b"".join(blake3(data[at:at + STATE_BLOCK_BYTES]).digest() for at in range(0, len(data), STATE_BLOCK_BYTES))
+    return b"".join(blake3(data[at : at + STATE_BLOCK_BYTES]).digest() for at in range(0, len(data), STATE_BLOCK_BYTES))
 
 
-def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
-            state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000,
-            clock_ms: int = 0, index: int = 0, history: History = FIRST_CLUSTER) -> Snapshot:
+def back_up(
+    repository: Repository,
+    folder: Path,
+    chunks: dict[bytes, bytes],
+    hour: float = 0,
+    *,
+    state: bytes | None = None,
+    missing: Collection[bytes] = (),
+    piece_ids: int = 1000,
+    clock_ms: int = 0,
+    index: int = 0,
+    history: History = FIRST_CLUSTER,
+) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()
     repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
@@ -129,8 +139,13 @@ def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], ho
         draft.add_contents(b"".join(piece))
     draft.add_state(folder / "state", block_ids(folder / "state"))
     info = info_at(START_MS + int(hour * HOUR_MS))
-    return draft.commit(replace(info, index=index or info.index, cluster_id=history.cluster_id), CLUSTER_KEY,
-                        missing=missing, clock_ms=clock_ms, ancestors=history.ancestors)
+    return draft.commit(
+        replace(info, index=index or info.index, cluster_id=history.cluster_id),
+        CLUSTER_KEY,
+        missing=missing,
+        clock_ms=clock_ms,
+        ancestors=history.ancestors,
+    )
 
 
 def restored(repository: Repository, folder: Path, snapshot: Snapshot) -> dict[bytes, bytes]:

@@ -88,9 +88,18 @@ class FaultyProxy:
         """Returns a prefix in a new bucket, reached through the proxy."""
         return self.minio.target(locked=locked, port=self.port)
 
-    def inject(self, fault: Fault, *, method: str = "", path: str = "", after: int = 0, times: int | None = None,
-               when: Callable[[Request], bool] = lambda request: True) -> None:
+    def inject(
+        self,
+        fault: Fault,
+        *,
+        method: str = "",
+        path: str = "",
+        after: int = 0,
+        times: int | None = None,
+        when: Callable[[Request], bool] = lambda request: True,
+    ) -> None:
         """Applies a fault to requests with this method and this text in the path, except the first `after` of them."""
+
         def matches(request: Request) -> bool:
             return method in ("", request.method) and path in request.path and when(request)
 
@@ -150,10 +159,10 @@ class _Handler(BaseHTTPRequestHandler):
         lines = [f"HTTP/1.1 {answer.status} Status", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
         data = "\r\n".join(lines).encode() + answer.body
         if fault in (CUT, LOSE_RESPONSE):
-            self.wfile.write(data[:-(len(answer.body) // 2)] if fault == CUT else b"")
+            self.wfile.write(data[: -(len(answer.body) // 2)] if fault == CUT else b"")
             return self._hang_up()
         while fault == TRICKLE and data and not healed.wait(TRICKLE_EVERY_S):
-            data = data[self.wfile.write(data[:1]):]
+            data = data[self.wfile.write(data[:1]) :]
         self.wfile.write(data)
 
     do_PUT = do_POST = do_HEAD = do_DELETE = do_GET
@@ -170,6 +179,9 @@ class _Handler(BaseHTTPRequestHandler):
         with closing(http.client.HTTPConnection(HOST, proxy.minio.port)) as connection:
             connection.request(request.method, path, body or None, dict(headers))
             response = connection.getresponse()
-            kept = {name: value for name, value in response.getheaders()
-                    if name.lower() not in ("transfer-encoding", "connection")}
+            kept = {
+                name: value
+                for name, value in response.getheaders()
+                if name.lower() not in ("transfer-encoding", "connection")
+            }
             return Answer(response.status, response.read(), kept)

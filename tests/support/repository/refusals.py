@@ -20,6 +20,12 @@ def failure(storage: Storage, operation: Callable[[], object]) -> str:
 
 def failures(storage: Storage) -> list[str]:
     """Returns the errors of all four operations."""
-    return [failure(storage, operation) for operation in (
-        lambda: storage.put("packs/ab/new", b"x"), lambda: storage.get("config"), lambda: list(storage.list("packs/")),
-        lambda: storage.delete("config"))]
+    return [
+        failure(storage, operation)
+        for operation in (
+            lambda: storage.put("packs/ab/new", b"x"),
+            lambda: storage.get("config"),
+            lambda: list(storage.list("packs/")),
+            lambda: storage.delete("config"),
+        )
+    ]

@@ -34,8 +34,10 @@ SSHD = shutil.which("sshd", path="/usr/sbin:/usr/bin")
 HOST = "127.0.0.1"
 ACCESS_KEY, SECRET_KEY = "backup-access", "backup/s3cret+key"
 KMS_KEY = "test-key"
-_RETENTION = (b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
-              b"<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+_RETENTION = (
+    b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+    b"<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+)
 
 
 @dataclass(frozen=True)
@@ -58,8 +60,14 @@ def private_file(path: Path, text: str) -> Path:
     return path
 
 
-def signed(method: str, host: str, target: str, body: bytes = b"", headers: Mapping[str, str] | None = None,
-           service: str = "s3") -> dict[str, str]:
+def signed(
+    method: str,
+    host: str,
+    target: str,
+    body: bytes = b"",
+    headers: Mapping[str, str] | None = None,
+    service: str = "s3",
+) -> dict[str, str]:
     """Returns the headers of a request by MinIO's administrator."""
     request = AWSRequest(method, f"http://{host}{target}", {"Host": host, **(headers or {})}, body)
     S3SigV4Auth(Credentials(ACCESS_KEY, SECRET_KEY), service, "us-east-1").add_auth(request)
@@ -76,7 +84,8 @@ class Minio:
         self.folder, (self.port,) = folder, free_ports(1)
         self.address = f"{HOST}:{self.port}"
         self.credentials_file = private_file(
-            folder / "credentials", f"AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n")
+            folder / "credentials", f"AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n"
+        )
 
     def __enter__(self) -> Minio:
         self.start()
@@ -86,13 +95,24 @@ class Minio:
         self.stop()
 
     def start(self) -> None:
-        environment = {"HOME": str(self.folder), "PATH": os.defpath, "MINIO_ROOT_USER": ACCESS_KEY,
-                       "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
-                       "MINIO_DOMAIN": "s3.test", "MINIO_CI_CD": "on",
-                       "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}"}
+        environment = {
+            "HOME": str(self.folder),
+            "PATH": os.defpath,
+            "MINIO_ROOT_USER": ACCESS_KEY,
+            "MINIO_ROOT_PASSWORD": SECRET_KEY,
+            "MINIO_BROWSER": "off",
+            "MINIO_UPDATE": "off",
+            "MINIO_DOMAIN": "s3.test",
+            "MINIO_CI_CD": "on",
+            "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}",
+        }
         with open(self.folder / "log", "ab") as log:
-            self.process = subprocess.Popen([str(MINIO), "server", "--quiet", "--address", self.address,
-                                             self.folder / "data"], env=environment, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                [str(MINIO), "server", "--quiet", "--address", self.address, self.folder / "data"],
+                env=environment,
+                stdout=log,
+                stderr=log,
+            )
         try:
             wait_for("MinIO", self._is_ready)
         except BaseException:
@@ -103,8 +123,9 @@ class Minio:
         self.process.kill()
         self.process.wait()
 
-    def request(self, method: str, target: str, body: bytes = b"", headers: Mapping[str, str] | None = None,
-                service: str = "s3") -> tuple[int, bytes]:
+    def request(
+        self, method: str, target: str, body: bytes = b"", headers: Mapping[str, str] | None = None, service: str = "s3"
+    ) -> tuple[int, bytes]:
         """Sends a request as the administrator. Returns the status and the body."""
         with closing(http.client.HTTPConnection(HOST, self.port, timeout=60)) as connection:
             connection.request(method, target, body, signed(method, self.address, target, body, headers, service))
@@ -125,8 +146,11 @@ class Minio:
         """Returns a prefix in a new bucket. `port` is that of a proxy."""
         address = f"{HOST}:{port or self.port}"
         url = f"http://{address}/{self.bucket(locked=locked)}/backups"
-        return Target(Location(url, {}, {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}),
-                      (url, "--s3-credentials-file", str(self.credentials_file)), address)
+        return Target(
+            Location(url, {}, {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}),
+            (url, "--s3-credentials-file", str(self.credentials_file)),
+            address,
+        )
 
     def _is_ready(self) -> bool:
         assert self.process.poll() is None, (self.folder / "log").read_text()
@@ -141,8 +165,9 @@ class Sshd:
     `settings` are further lines of sshd_config. `key_type` applies to both the host's key and the user's.
     """
 
-    def __init__(self, folder: Path, sftp_options: str = "", *, settings: Sequence[str] = (),
-                 key_type: str = "ed25519") -> None:
+    def __init__(
+        self, folder: Path, sftp_options: str = "", *, settings: Sequence[str] = (), key_type: str = "ed25519"
+    ) -> None:
         if SSHD is None:
             pytest.skip("sshd is missing: ./scripts/setup sshd")
         folder.mkdir(parents=True, exist_ok=True)
@@ -151,10 +176,24 @@ class Sshd:
         self.key, self.host_key = folder / "key", folder / "host.pub"
         for name in ("key", "host"):
             subprocess.run(["ssh-keygen", "-q", "-t", key_type, "-N", "", "-f", folder / name], check=True)
-        (folder / "config").write_text("\n".join([
-            f"ListenAddress {HOST}:{self.port}", f"HostKey {folder}/host", f"AuthorizedKeysFile {folder}/key.pub",
-            "PermitRootLogin yes", "PasswordAuthentication no", "KbdInteractiveAuthentication no", "StrictModes no",
-            "UsePAM no", "PidFile none", f"Subsystem sftp internal-sftp -d {folder} {sftp_options}", *settings, ""]))
+        (folder / "config").write_text(
+            "\n".join(
+                [
+                    f"ListenAddress {HOST}:{self.port}",
+                    f"HostKey {folder}/host",
+                    f"AuthorizedKeysFile {folder}/key.pub",
+                    "PermitRootLogin yes",
+                    "PasswordAuthentication no",
+                    "KbdInteractiveAuthentication no",
+                    "StrictModes no",
+                    "UsePAM no",
+                    "PidFile none",
+                    f"Subsystem sftp internal-sftp -d {folder} {sftp_options}",
+                    *settings,
+                    "",
+                ]
+            )
+        )
 
     def __enter__(self) -> Sshd:
         self.start()
@@ -189,9 +228,12 @@ class Sshd:
         directory = self.folder / f"backups-{secrets.token_hex(4)}"
         directory.mkdir()
         url = f"sftp://{self.user}@{HOST}:{self.port}{directory}"
-        return Target(Location(url, {"host_key": self.host_key.read_text()}, {"key": self.key.read_text()}),
-                      (url, "--sftp-host-key", str(self.host_key), "--sftp-key-file", str(self.key)),
-                      f"{HOST}:{self.port}", directory)
+        return Target(
+            Location(url, {"host_key": self.host_key.read_text()}, {"key": self.key.read_text()}),
+            (url, "--sftp-host-key", str(self.host_key), "--sftp-key-file", str(self.key)),
+            f"{HOST}:{self.port}",
+            directory,
+        )
 
 
 def directory_target(directory: Path) -> Target:

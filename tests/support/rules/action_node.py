@@ -31,8 +31,10 @@ class Node(World):
         self.ok(c.FeatureRaise(level))
         self.ok(c.UserAdd("ann"))
         self.session, self.stored, self.before_entry = self.login("ann"), {b"": b""}, lambda command: None
-        vault, settings = Vault(self.state, self, lambda: bytes(32)), Settings(
-            "a", "a", commands=("/bin/",), command_user=str(os.geteuid()))
+        vault, settings = (
+            Vault(self.state, self, lambda: bytes(32)),
+            Settings("a", "a", commands=("/bin/",), command_user=str(os.geteuid())),
+        )
         contents = SimpleNamespace(store=self.store, read=self.read, require=AsyncMock())
         runner = InspectionRunner("id-n1", self.state, self, vault, contents, settings, list)
         self.api = Client(RulesApi(self.state, self, vault, None).operations())

@@ -18,8 +18,17 @@ from raftmft.features.rules.actions.base import PLACEHOLDERS, Job
 from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.host.settings import Settings
 
-NAMES = (b"a\"b'c\\.csv", b"a\r\nBcc: x@example.org\n", b"{{user}}", b"=1+1", b"-rf", b"$(id) `id`; *", b"<&>?#%2f",
-         b"\xff\xc3\xa4", b"=?utf-8?q?a=0ABcc:_x?=")
+NAMES = (
+    b"a\"b'c\\.csv",
+    b"a\r\nBcc: x@example.org\n",
+    b"{{user}}",
+    b"=1+1",
+    b"-rf",
+    b"$(id) `id`; *",
+    b"<&>?#%2f",
+    b"\xff\xc3\xa4",
+    b"=?utf-8?q?a=0ABcc:_x?=",
+)
 CA = trustme.CA()
 CA_PEM = CA.cert_pem.bytes().decode()
 
@@ -31,8 +40,10 @@ def server_tls(name: str = "127.0.0.1") -> ssl.SSLContext:
 
 
 def machine(allowed: str = "", *members: object) -> Any:
-    return SimpleNamespace(options={HOSTS_KEY: OPTIONS[HOSTS_KEY].parse(allowed), SITE_NAME_KEY: "Files"},
-                           members=SimpleNamespace(list=lambda: members))
+    return SimpleNamespace(
+        options={HOSTS_KEY: OPTIONS[HOSTS_KEY].parse(allowed), SITE_NAME_KEY: "Files"},
+        members=SimpleNamespace(list=lambda: members),
+    )
 
 
 def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.0.1", **settings: Any) -> Job:
@@ -43,9 +54,19 @@ def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.
         raise AssertionError
 
     text = text_of(name)
-    facts = {**dict.fromkeys(PLACEHOLDERS, ""), "event": "upload", "key": "k-7", "rule": "r", "user": "acme",
-             "name": text, "path": f"/acme/{text}", "file": f"/acme/{text}", "size": len(data), "index": 7,
-             "time": "2026-01-31T08:00:00.000Z"}
+    facts = {
+        **dict.fromkeys(PLACEHOLDERS, ""),
+        "event": "upload",
+        "key": "k-7",
+        "rule": "r",
+        "user": "acme",
+        "name": text,
+        "path": f"/acme/{text}",
+        "file": f"/acme/{text}",
+        "size": len(data),
+        "index": 7,
+        "time": "2026-01-31T08:00:00.000Z",
+    }
     return Job("k-7", facts, machine(allowed), Settings("a", "a", **settings), content, write)
 
 

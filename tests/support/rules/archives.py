@@ -40,18 +40,34 @@ def archive(*items: Item | bytes, comment: bytes = b"") -> bytes:
         if isinstance(item, bytes):
             item = Item(item, b"", 0, mode=0o40755) if item.endswith((b"/", b"\\")) else Item(item)
         packed = zlib.compress(item.data, 1, wbits=-15) if item.method else item.data
-        crc, size, offset = (true if given is None else given for true, given in (
-            (zlib.crc32(item.data), item.crc), (len(item.data), item.size), (len(body), item.offset)))
+        crc, size, offset = (
+            true if given is None else given
+            for true, given in (
+                (zlib.crc32(item.data), item.crc),
+                (len(item.data), item.size),
+                (len(body), item.offset),
+            )
+        )
         common = struct.pack("<HHHIIIIH", 20, item.flags, item.method, 0, crc, len(packed), size, len(item.name))
         body += b"PK\3\4" + common + b"\0\0" + item.name + packed
-        directory += (b"PK\1\2\x14\3" + common + struct.pack("<H6xII", len(item.extra), item.mode << 16, offset)
-                      + item.name + item.extra)
-    return body + directory + struct.pack("<4s4xHHIIH", b"PK\5\6", len(items), len(items), len(directory), len(body),
-                                          len(comment)) + comment
+        directory += (
+            b"PK\1\2\x14\3"
+            + common
+            + struct.pack("<H6xII", len(item.extra), item.mode << 16, offset)
+            + item.name
+            + item.extra
+        )
+    return (
+        body
+        + directory
+        + struct.pack("<4s4xHHIIH", b"PK\5\6", len(items), len(items), len(directory), len(body), len(comment))
+        + comment
+    )
 
 
 async def unpacked(data, encoding="cp437", most=10, password=""):
     """Maps each path to its content, or to None for a directory."""
+
     async def chunks(skip):
         for start in range(skip * CHUNK_SIZE, len(data), CHUNK_SIZE):
             yield data[start : start + CHUNK_SIZE]

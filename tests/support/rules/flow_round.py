@@ -55,9 +55,26 @@ class Round:
         run("connection", "add", "bank", *self.partner.arguments)
         self.cluster.sftp("n1", "".join(f"mkdir {name}\n" for name in (*RULES, "errors")))
         for name, options in RULES.items():
-            run("rule", "add", name, "--on", "upload", "--path", f"/demo/{name}", "--results", "private", *options,
-                "--do", "convert charset=ascii", "--do", "push connection=bank to=in{{path}} overwrite=yes",
-                "--do", "delete", "--on-failure", "move to=/demo/errors/")
+            run(
+                "rule",
+                "add",
+                name,
+                "--on",
+                "upload",
+                "--path",
+                f"/demo/{name}",
+                "--results",
+                "private",
+                *options,
+                "--do",
+                "convert charset=ascii",
+                "--do",
+                "push connection=bank to=in{{path}} overwrite=yes",
+                "--do",
+                "delete",
+                "--on-failure",
+                "move to=/demo/errors/",
+            )
 
     def upload(self, path: str, *, is_bad: bool = False, data: tuple[Upload, ...] = ()) -> Upload:
         content = b"" if data else f"{len(self.uploads):04} {'€' * is_bad}".encode()
@@ -145,8 +162,9 @@ class Round:
         for prefix in ("prices/a", "prices/b", "ordered/", "batch/"):
             arrivals = [self.uploads.index(one) for one in delivered if one.path.startswith(prefix)]
             assert arrivals == sorted(arrivals), f"an older file followed a newer one in {prefix}"
-        of_bad_batches = {file for one in self.uploads if one.is_bad and one.path.startswith("batch/")
-                          for file in one.data}
+        of_bad_batches = {
+            file for one in self.uploads if one.is_bad and one.path.startswith("batch/") for file in one.data
+        }
         failing = [one for one in self.uploads if one.is_bad or one in of_bad_batches]
         for path, content in {one.path: one.content for one in self.uploads if one not in failing}.items():
             assert (self.partner.root / "in" / path).read_bytes() == content, f"{path} is not the last version"
@@ -164,7 +182,7 @@ class Round:
             assert transfer["delivery"] in allowed - {None}, f"{upload} is reported as {transfer}"
 
     def is_corrected(self, upload: Upload) -> bool:
-        return any(one.path == upload.path for one in self.uploads[self.uploads.index(upload) + 1:])
+        return any(one.path == upload.path for one in self.uploads[self.uploads.index(upload) + 1 :])
 
 
 def run_round(cluster: Cluster, folder: Path, seed: int) -> None:

@@ -93,7 +93,7 @@ class Kafka:
                 await stream.send_all(sized(token))
                 continue
             api, _version, correlation_id, client_id_size = struct.unpack_from(">hh4sh", request)
-            body = request[10 + client_id_size:]
+            body = request[10 + client_id_size :]
             if api == SASL_HANDSHAKE:
                 login = Login(body[2:].decode())
                 if login.mechanism not in self.mechanisms:
@@ -118,7 +118,8 @@ class Kafka:
         if api == METADATA:
             node = struct.pack(">i", 1)
             partition = struct.pack(">hi", 0, 0) + node + array(node) + array(node)
-            return (array(node + string("127.0.0.1") + struct.pack(">i", self.port))
-                    + array(bytes(2) + string("t") + array(partition)))
+            return array(node + string("127.0.0.1") + struct.pack(">i", self.port)) + array(
+                bytes(2) + string("t") + array(partition)
+            )
         self.produced.append(body)
         return array(string("t") + array(struct.pack(">ihqq", 0, 0, 0, -1))) + bytes(4)

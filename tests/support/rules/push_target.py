@@ -17,7 +17,16 @@ LOGIN = {"user": "u", "host_key": "h " + HOST.export_public_key().decode(), "key
 @pytest.fixture
 def remote(listen: Any, tmp_path: Path) -> Partner:
     remote = Partner(tmp_path)
-    remote.options = LOGIN | {"server": listen(lambda _: asyncssh.listen(
-        "127.0.0.1", 0, server_host_keys=[HOST], gss_host=None, sftp_factory=lambda channel: Files(channel, remote),
-        authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode())))}
+    remote.options = LOGIN | {
+        "server": listen(
+            lambda _: asyncssh.listen(
+                "127.0.0.1",
+                0,
+                server_host_keys=[HOST],
+                gss_host=None,
+                sftp_factory=lambda channel: Files(channel, remote),
+                authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
+            )
+        )
+    }
     return remote

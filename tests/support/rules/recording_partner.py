@@ -71,9 +71,14 @@ def recording_partner(folder: Path) -> Iterator[RecordingPartner]:
 
     async def serve() -> None:
         server = await asyncssh.listen(
-            "127.0.0.1", 0, server_factory=Server, server_host_keys=[HOST], gss_host=None,
+            "127.0.0.1",
+            0,
+            server_factory=Server,
+            server_host_keys=[HOST],
+            gss_host=None,
             authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
-            sftp_factory=lambda channel: _RecordedFiles(channel, partner))
+            sftp_factory=lambda channel: _RecordedFiles(channel, partner),
+        )
         partner.address = f"127.0.0.1:{server.get_port()}"
         has_started.set()
         await asyncio.to_thread(stop.wait)

@@ -33,15 +33,18 @@ class Partner:
     def refuse(self, error: type[asyncssh.SFTPError], *steps: str) -> None:
         def hook(*_: str) -> None:
             raise error("not here")
+
         self.hooks |= dict.fromkeys(steps, hook)
 
     def cut(self, step: str, when: Callable[..., bool] = lambda *_: True) -> None:
         """Drops the connection once, without an answer."""
+
         def hook(*names: str) -> None:
             if when(*names):
                 del self.hooks[step]
                 self.connection.abort()
                 raise asyncssh.SFTPConnectionLost("cut")
+
         self.hooks[step] = hook
 
     def cut_after(self, count: int) -> None:

@@ -11,8 +11,13 @@ import trio
 from tests.support.rules.action_world import serve
 
 
-async def receiver(nursery: trio.Nursery, head: str = "204 OK", endless: bytes = b"",
-                   tls: ssl.SSLContext | None = None, body: bytes = b"") -> tuple[str, list[Any]]:
+async def receiver(
+    nursery: trio.Nursery,
+    head: str = "204 OK",
+    endless: bytes = b"",
+    tls: ssl.SSLContext | None = None,
+    body: bytes = b"",
+) -> tuple[str, list[Any]]:
     got: list[Any] = []
 
     async def handle(stream: Any) -> None:
@@ -23,8 +28,13 @@ async def receiver(nursery: trio.Nursery, head: str = "204 OK", endless: bytes =
                 connection.receive_data(await stream.receive_some())
             else:
                 events.append(event)
-        got.append((events[0].target.decode(), {k.decode(): v.decode() for k, v in events[0].headers},
-                    b"".join(event.data for event in events[1:])))
+        got.append(
+            (
+                events[0].target.decode(),
+                {k.decode(): v.decode() for k, v in events[0].headers},
+                b"".join(event.data for event in events[1:]),
+            )
+        )
         await stream.send_all(f"HTTP/1.1 {head}\r\n\r\n".encode() + body)
         while endless:
             await stream.send_all(endless)

@@ -18,7 +18,8 @@ def is_doomed(handle: m.Handle) -> bool:
     """Taken over, removed, or without a directory: it fails by its next checkpoint, at the latest."""
     upload = handle.upload
     return (not upload.is_live or not upload.directory.is_there) and (
-        upload.is_unsaved or (upload.saved > 0 and not upload.is_told))
+        upload.is_unsaved or (upload.saved > 0 and not upload.is_told)
+    )
 
 
 async def write(sftp: RawSftp, handle: m.Handle, offset: int, data: bytes) -> None:
@@ -49,14 +50,16 @@ def same_attrs(want: m.Stat, got: FileAttrs) -> bool:
     """Whether the attributes are what the model says."""
     if want.size is None:
         return got.mode is not None and got.mode & 0o170000 == 0o040000
-    return (got.size == want.size and got.mode == 0o100000 | want.mode and
-            (want.mtime is None or got.mtime == want.mtime))
+    return (
+        got.size == want.size and got.mode == 0o100000 | want.mode and (want.mtime is None or got.mtime == want.mtime)
+    )
 
 
 def same_names(want: dict[str, int | None], got: dict[bytes, FileAttrs]) -> bool:
     """Whether a listing is."""
     return {name.encode(): size for name, size in want.items()} == {
-        name: None if (attrs.mode or 0) & 0o170000 == 0o040000 else attrs.size for name, attrs in got.items()}
+        name: None if (attrs.mode or 0) & 0o170000 == 0o040000 else attrs.size for name, attrs in got.items()
+    }
 
 
 def file_attrs(size: int | None, attrs: dict[str, int]) -> FileAttrs:

@@ -153,10 +153,10 @@ class _Guest:
             data += await sftp.read(handle, len(data), CHUNK_SIZE // 2)
         await sftp.close_handle(handle)
         assert data and data == _pattern(0, len(data)) and len(data) % N == 0, (
-            f"session {self._number} saw {name} torn: {len(data)} bytes, a pattern has {N}")
+            f"session {self._number} saw {name} torn: {len(data)} bytes, a pattern has {N}"
+        )
 
 
 def _pattern(offset: int, count: int) -> bytes:
     start = offset % N
     return (PATTERN * (count // N + 2))[start : start + count]
-

@@ -74,8 +74,9 @@ class Model(Resumes):
 
     def attrs_of(self, handle: Handle) -> Stat:
         """The true attributes of an open file."""
-        return _stat_of(handle.upload) if handle.upload is not None else Stat(
-            len(handle.data), handle.mode, handle.mtime)
+        return (
+            _stat_of(handle.upload) if handle.upload is not None else Stat(len(handle.data), handle.mode, handle.mtime)
+        )
 
     def list(self, session: Session, path: str) -> dict[str, int | None]:
         """READDIR: published names, and own unpublished ones, with their present sizes (None: a directory)."""
@@ -101,16 +102,28 @@ class Model(Resumes):
             handle = Handle(session, own) if own is not None else self._open_published(session, path)
         elif own is not None and self._is_joined(own, self.find(session, path).node, flags):
             own.joins += 1
-            handle = Handle(session, own, can_read=bool(flags & READ), can_write=bool(flags & (WRITE | APPEND)),
-                            is_owner=True, opened=own.joins)
+            handle = Handle(
+                session,
+                own,
+                can_read=bool(flags & READ),
+                can_write=bool(flags & (WRITE | APPEND)),
+                is_owner=True,
+                opened=own.joins,
+            )
         else:
             if own is not None and not flags & TRUNC:
                 self._try_checkpoint(own)  # continuing an own one loses nothing of its prefix
             upload = self._begin(session, path, flags)
             self.uploads.append(upload)
             self._guard(upload, None if flags & (TRUNC | EXCL) else reported)
-            handle = Handle(session, upload, can_read=bool(flags & READ or not flags & WRITE),
-                            can_write=bool(flags & WRITE), is_owner=True, written=0 if upload.is_changed else -1)
+            handle = Handle(
+                session,
+                upload,
+                can_read=bool(flags & READ or not flags & WRITE),
+                can_write=bool(flags & WRITE),
+                is_owner=True,
+                written=0 if upload.is_changed else -1,
+            )
         self.handles.append(handle)
         return handle
 
@@ -151,8 +164,20 @@ class Model(Resumes):
                 data, mode = partial.data, partial.mode
             elif partial is not None:
                 del self.partials[key]
-        upload = Upload(next(self._numbers), session, self.homes[session.user], spot.directory, spot.name, file, base,
-                        flags, mode, bytearray(data), bytearray(b"\1" * len(data)), saved=len(data))
+        upload = Upload(
+            next(self._numbers),
+            session,
+            self.homes[session.user],
+            spot.directory,
+            spot.name,
+            file,
+            base,
+            flags,
+            mode,
+            bytearray(data),
+            bytearray(b"\1" * len(data)),
+            saved=len(data),
+        )
         if key in self.partials and file is None:
             self.partials[key].owner, self.partials[key].begun = upload, upload.number
         upload.is_changed = file is None or bool(flags & TRUNC)
@@ -375,7 +400,7 @@ class Model(Resumes):
             if not upload.flags & TRUNC and file.version != upload.base:
                 if upload.appended_from is None:
                     raise Denied(FAILURE, "changed by another session")
-                data = file.data + data[upload.appended_from:]
+                data = file.data + data[upload.appended_from :]
         else:
             if not upload.directory.is_there:
                 raise Denied(NO_SUCH_FILE, "the directory is gone")

@@ -56,9 +56,15 @@ class Names:
 
     def own(self, session: Session, spot: Spot) -> Upload | None:
         """The session's own upload that stands at a name: of several the one begun last."""
-        found = [u for u in self.uploads if u.session is session and (
-            (u.file is None and (u.directory, u.name) == (spot.directory, spot.name))
-            or (u.file is not None and u.file is spot.node))]
+        found = [
+            u
+            for u in self.uploads
+            if u.session is session
+            and (
+                (u.file is None and (u.directory, u.name) == (spot.directory, spot.name))
+                or (u.file is not None and u.file is spot.node)
+            )
+        ]
         return max(found, key=lambda u: u.number, default=None)
 
     def writing(self, spot: Spot) -> list[Upload]:
@@ -90,9 +96,15 @@ class Names:
         node, key = spot.node, (spot.directory, spot.name)
         if isinstance(node, Dir):
             raise Denied(FAILURE, "a directory")
-        gone = [u for u in self.uploads if u.session is session and (
-            (u.file is None and (u.directory, u.name) == key)
-            or (u.file is not None and u.file is node and node.names == 1))]
+        gone = [
+            u
+            for u in self.uploads
+            if u.session is session
+            and (
+                (u.file is None and (u.directory, u.name) == key)
+                or (u.file is not None and u.file is node and node.names == 1)
+            )
+        ]
         partial = self.partials.pop(key, None)
         if partial is not None and partial.owner is not None and partial.owner not in gone:
             gone.append(partial.owner)
@@ -130,8 +142,11 @@ class Names:
         self._put(two, one.node)
 
     def _rename_partial(self, session: Session, one: Spot, two: Spot, replace: bool) -> None:
-        mine = [u for u in self.uploads if u.session is session and u.file is None
-                and (u.directory, u.name) == (one.directory, one.name)]
+        mine = [
+            u
+            for u in self.uploads
+            if u.session is session and u.file is None and (u.directory, u.name) == (one.directory, one.name)
+        ]
         if not mine:
             raise Denied(NO_SUCH_FILE, "others rename published names only")
         if (one.directory, one.name) == (two.directory, two.name):

@@ -23,9 +23,16 @@ from tests.support.worker.raw_client import PUT, RESUME, RawSftp, Status, s
 
 FILES = ("a", "b", "c", "./a", "to-a", "hard", "d/a", "d/b", "to-d/a", "to-d/b", "d/../b", "e/a")
 DIRECTORIES = ("d", "e", "d/b")
-MIXES = (("create",), ("create", "write", "close"), ("create", "close"), ("write", "close", "fstat", "fsetstat"),
-         ("close",), ("mkdir", "rmdir", "remove", "rename", "link", "symlink", "chmod"), ("stat", "open", "read"),
-         ("close", "stat", "write"))
+MIXES = (
+    ("create",),
+    ("create", "write", "close"),
+    ("create", "close"),
+    ("write", "close", "fstat", "fsetstat"),
+    ("close",),
+    ("mkdir", "rmdir", "remove", "rename", "link", "symlink", "chmod"),
+    ("stat", "open", "read"),
+    ("close", "stat", "write"),
+)
 EVERYTHING = (*sorted({name for mix in MIXES for name in mix}), "resume", "fsync")
 CHANGES = ("publish", "mkdir", "rmdir", "remove", "rename", "link", "symlink", "setstat")
 
@@ -70,15 +77,22 @@ class _Request(NamedTuple):
         mode = encode_attrs(FileAttrs(mode=0o600 + self.size % 64))
         return {
             "create": opening(self.path, PUT if self.size % 8 else RESUME | p.FXF_EXCL),
-            "resume": opening(self.path, RESUME), "open": opening(self.path, p.FXF_READ),
+            "resume": opening(self.path, RESUME),
+            "open": opening(self.path, p.FXF_READ),
             "write": writing(handle, self.offset, bytes([self.size % 256]) * self.size),
-            "read": (p.READ, s(handle), struct.pack(">QI", 0, 50)), "close": (p.CLOSE, s(handle)),
-            "fstat": (p.FSTAT, s(handle)), "fsetstat": (p.FSETSTAT, s(handle), mode),
+            "read": (p.READ, s(handle), struct.pack(">QI", 0, 50)),
+            "close": (p.CLOSE, s(handle)),
+            "fstat": (p.FSTAT, s(handle)),
+            "fsetstat": (p.FSETSTAT, s(handle), mode),
             "fsync": (p.EXTENDED, s("fsync@openssh.com"), s(handle)),
-            "stat": (p.STAT if self.size % 2 else p.LSTAT, path), "chmod": (p.SETSTAT, path, mode),
-            "mkdir": (p.MKDIR, path), "rmdir": (p.RMDIR, path), "remove": (p.REMOVE, path),
+            "stat": (p.STAT if self.size % 2 else p.LSTAT, path),
+            "chmod": (p.SETSTAT, path, mode),
+            "mkdir": (p.MKDIR, path),
+            "rmdir": (p.RMDIR, path),
+            "remove": (p.REMOVE, path),
             "rename": (p.EXTENDED, s("posix-rename@openssh.com"), path, other),
-            "link": (p.EXTENDED, s("hardlink@openssh.com"), path, s("hard")), "symlink": (p.SYMLINK, s("a"), s("to-a")),
+            "link": (p.EXTENDED, s("hardlink@openssh.com"), path, s("hard")),
+            "symlink": (p.SYMLINK, s("a"), s("to-a")),
         }[self.what]
 
 

@@ -36,13 +36,47 @@ DIRECTORIES = ("d", "e", "d/e")
 MAX_HANDLES = 12
 CANNOT_RESUME = "upload the whole file again"
 RESUMING_FLAGS = (m.WRITE, m.WRITE | m.CREAT, m.WRITE | m.APPEND | m.CREAT, m.WRITE | m.APPEND, m.READ | m.WRITE)
-FLAGS = (m.READ, m.READ, m.WRITE | m.CREAT | m.TRUNC, m.READ | m.WRITE | m.CREAT | m.TRUNC, m.WRITE | m.CREAT,
-         m.READ | m.WRITE, m.WRITE | m.APPEND | m.CREAT, m.READ | m.WRITE | m.CREAT, m.WRITE, m.WRITE | m.APPEND,
-         m.WRITE | m.CREAT | m.EXCL, m.APPEND | m.CREAT, m.READ | m.CREAT, m.READ | m.TRUNC, m.WRITE | m.TRUNC,
-         m.WRITE | m.CREAT | m.EXCL | m.TRUNC, m.WRITE | m.APPEND | m.CREAT | m.TRUNC)
-WEIGHTS = {"open": 16, "write": 22, "read": 10, "close": 9, "fsync": 4, "stat": 7, "fstat": 3, "look": 6, "list": 4,
-           "fsetstat": 6, "setstat": 3, "burst": 4, "copy": 4, "remove": 2, "rename": 4, "mkdir": 2, "rmdir": 1,
-           "link": 1, "lose": 1, "resume": 1}
+FLAGS = (
+    m.READ,
+    m.READ,
+    m.WRITE | m.CREAT | m.TRUNC,
+    m.READ | m.WRITE | m.CREAT | m.TRUNC,
+    m.WRITE | m.CREAT,
+    m.READ | m.WRITE,
+    m.WRITE | m.APPEND | m.CREAT,
+    m.READ | m.WRITE | m.CREAT,
+    m.WRITE,
+    m.WRITE | m.APPEND,
+    m.WRITE | m.CREAT | m.EXCL,
+    m.APPEND | m.CREAT,
+    m.READ | m.CREAT,
+    m.READ | m.TRUNC,
+    m.WRITE | m.TRUNC,
+    m.WRITE | m.CREAT | m.EXCL | m.TRUNC,
+    m.WRITE | m.APPEND | m.CREAT | m.TRUNC,
+)
+WEIGHTS = {
+    "open": 16,
+    "write": 22,
+    "read": 10,
+    "close": 9,
+    "fsync": 4,
+    "stat": 7,
+    "fstat": 3,
+    "look": 6,
+    "list": 4,
+    "fsetstat": 6,
+    "setstat": 3,
+    "burst": 4,
+    "copy": 4,
+    "remove": 2,
+    "rename": 4,
+    "mkdir": 2,
+    "rmdir": 1,
+    "link": 1,
+    "lose": 1,
+    "resume": 1,
+}
 
 
 NEEDS_NO_SYNC = {"write", "burst", "copy", "read", "fstat", "fsync", "fsetstat", "lose"}
@@ -86,8 +120,16 @@ class Actor:
 class Play:
     """One seed's run. `trace` holds a line for each operation."""
 
-    def __init__(self, seed: int, model: Model, actors: list[Actor], *, most_bytes: int, largest_write: int,
-                 synced: Synced = Synced.NEVER) -> None:
+    def __init__(
+        self,
+        seed: int,
+        model: Model,
+        actors: list[Actor],
+        *,
+        most_bytes: int,
+        largest_write: int,
+        synced: Synced = Synced.NEVER,
+    ) -> None:
         self.random, self.model, self.actors = random.Random(seed), model, actors
         self._most, self._largest, self._synced = most_bytes, largest_write, synced
         self.trace: list[str] = []
@@ -98,8 +140,12 @@ class Play:
         for actor in self.actors:
             for name in ("d", "e"):
                 if actor.name != "o":
-                    await self._both(actor, f"mkdir {name}", lambda name=name, a=actor: self.model.mkdir(
-                        a.session, name), actor.sftp.call(p.MKDIR, s(name), b"\0\0\0\0"))
+                    await self._both(
+                        actor,
+                        f"mkdir {name}",
+                        lambda name=name, a=actor: self.model.mkdir(a.session, name),
+                        actor.sftp.call(p.MKDIR, s(name), b"\0\0\0\0"),
+                    )
         for _ in range(steps):
             actor = self.random.choice(self.actors)
             (name,) = self.random.choices(list(WEIGHTS), list(WEIGHTS.values()))
@@ -123,8 +169,15 @@ class Play:
                 await self._look_at(actor, path)
 
     # --- comparing -------------------------------------------------------------------------------
-    async def _both(self, actor: Actor, what: str, predicted: Callable[[], Any], done: Awaitable[Any],
-                    compare: Callable[[Any, Any], bool] | None = None, may_fail: int = 0) -> tuple[Any, Any] | None:
+    async def _both(
+        self,
+        actor: Actor,
+        what: str,
+        predicted: Callable[[], Any],
+        done: Awaitable[Any],
+        compare: Callable[[Any, Any], bool] | None = None,
+        may_fail: int = 0,
+    ) -> tuple[Any, Any] | None:
         """Does it on the model and for real. What both gave, or None if both denied it with the same status, or the
         product with the status `may_fail`.
         """
@@ -165,9 +218,12 @@ class Play:
         await self._open_at(actor, path, flags)
 
     async def _open_at(self, actor: Actor, path: str, flags: int) -> m.Handle | None:
-        opened = await self._both(actor, f"open {path} {flags_text(flags)}",
-                                  lambda: self.model.open(actor.session, path, flags),
-                                  actor.sftp.open_file(path, flags))
+        opened = await self._both(
+            actor,
+            f"open {path} {flags_text(flags)}",
+            lambda: self.model.open(actor.session, path, flags),
+            actor.sftp.open_file(path, flags),
+        )
         if opened is not None:
             opened[0].real = opened[1]
             if opened[0].is_owner:
@@ -179,7 +235,7 @@ class Play:
         path, data = self.random.choice(NAMES), self._bytes(3000)
         if (cut := await self._open_at(actor, path, m.WRITE | m.CREAT | m.TRUNC)) is None:
             return
-        await self._write_at(actor, cut, 0, data[:self.random.choice((100, 300, 2000))])
+        await self._write_at(actor, cut, 0, data[: self.random.choice((100, 300, 2000))])
         await self._lose(actor)
         if self.random.random() < 0.6:
             await self._stat_at(actor, path)
@@ -205,15 +261,21 @@ class Play:
         await self._write_at(actor, handle, offset, self._bytes(count))
 
     async def _write_at(self, actor: Actor, handle: m.Handle, offset: int, data: bytes) -> None:
-        await self._both(actor, f"write {name_of(handle)} at {offset} {len(data)} bytes",
-                         lambda: self.model.write(handle, offset, data), write(actor.sftp, handle, offset, data))
+        await self._both(
+            actor,
+            f"write {name_of(handle)} at {offset} {len(data)} bytes",
+            lambda: self.model.write(handle, offset, data),
+            write(actor.sftp, handle, offset, data),
+        )
 
     async def _burst(self, actor: Actor) -> None:
         """WRITEs of all handles of a session, sent before the first answer is read."""
         asked: list[tuple[m.Handle, int, bytes, int]] = []
         for _ in range(self.random.randrange(2, 12)):
-            handle = self._handle(actor, lambda h: h.upload is not None and h.can_write and h.upload.is_live and
-                                  h.upload.directory.is_there)  # others fail when their next checkpoint comes
+            handle = self._handle(
+                actor,
+                lambda h: h.upload is not None and h.can_write and h.upload.is_live and h.upload.directory.is_there,
+            )  # others fail when their next checkpoint comes
             if handle is None:
                 return
             offset = self._size(len(handle.upload.data))
@@ -223,8 +285,12 @@ class Play:
             data = self._bytes(max(0, count))
             asked.append((handle, offset, data, actor.sftp.send_write(handle.real, offset, data)))
         for handle, offset, data, number in asked:
-            await self._both(actor, f"write {name_of(handle)} at {offset} {len(data)} bytes, one of {len(asked)}",
-                             lambda h=handle, o=offset, d=data: self.model.write(h, o, d), actor.sftp.answer(number))
+            await self._both(
+                actor,
+                f"write {name_of(handle)} at {offset} {len(data)} bytes, one of {len(asked)}",
+                lambda h=handle, o=offset, d=data: self.model.write(h, o, d),
+                actor.sftp.answer(number),
+            )
 
     async def _copy(self, actor: Actor) -> None:
         """Chunks are shared where whole ones fall on whole slots, so offsets do so often."""
@@ -239,9 +305,12 @@ class Play:
         end = (present if target.upload.appends else to) + (length or size)
         if end > self._most or (source.upload is not None and not target.upload.is_live):
             return  # much at once leads to a checkpoint, by which the latter fail
-        await self._both(actor, f"copy {name_of(source)} {offset} {length} to {name_of(target)} {to}",
-                         lambda: self.model.copy(source, offset, length, target, to),
-                         actor.sftp.copy(source.real, target.real, offset, length, to))
+        await self._both(
+            actor,
+            f"copy {name_of(source)} {offset} {length} to {name_of(target)} {to}",
+            lambda: self.model.copy(source, offset, length, target, to),
+            actor.sftp.copy(source.real, target.real, offset, length, to),
+        )
 
     async def _read(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: h.can_read or self.random.random() < 0.1)
@@ -249,99 +318,143 @@ class Play:
             return
         size = self.model.attrs_of(handle).size or 0
         offset, count = self._size(size), min(self.random.choice((1, 100, CHUNK_SIZE // 3, MAX_READ)), MAX_READ)
-        await self._both(actor, f"read {name_of(handle)} at {offset} {count} bytes",
-                         lambda: self.model.read(handle, offset, count), read(actor.sftp, handle, offset, count),
-                         lambda want, got: want == got,
-                         # What a failed upload has not stored is given up when its memory is wanted.
-                         may_fail=handle.upload.failure if handle.upload is not None else 0)
+        await self._both(
+            actor,
+            f"read {name_of(handle)} at {offset} {count} bytes",
+            lambda: self.model.read(handle, offset, count),
+            read(actor.sftp, handle, offset, count),
+            lambda want, got: want == got,
+            # What a failed upload has not stored is given up when its memory is wanted.
+            may_fail=handle.upload.failure if handle.upload is not None else 0,
+        )
 
     async def _close(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: True)
         if handle is not None:
-            await self._both(actor, f"close {name_of(handle)}", lambda: self.model.close(handle),
-                             actor.sftp.close_handle(handle.real))
+            await self._both(
+                actor,
+                f"close {name_of(handle)}",
+                lambda: self.model.close(handle),
+                actor.sftp.close_handle(handle.real),
+            )
 
     async def _fsync(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: True)
         if handle is not None:
-            await self._both(actor, f"fsync {name_of(handle)}", lambda: self.model.fsync(handle),
-                             actor.sftp.fsync(handle.real))
+            await self._both(
+                actor, f"fsync {name_of(handle)}", lambda: self.model.fsync(handle), actor.sftp.fsync(handle.real)
+            )
 
     async def _stat(self, actor: Actor) -> None:
         await self._stat_at(actor, self._path(actor))
 
     async def _stat_at(self, actor: Actor, path: str) -> None:
         kind = self.random.choice((p.STAT, p.LSTAT))
-        await self._both(actor, f"{'stat' if kind == p.STAT else 'lstat'} {path}",
-                         lambda: self.model.stat(actor.session, path, is_size_query=kind == p.STAT),
-                         actor.sftp.call(kind, s(path)), same_attrs)
+        await self._both(
+            actor,
+            f"{'stat' if kind == p.STAT else 'lstat'} {path}",
+            lambda: self.model.stat(actor.session, path, is_size_query=kind == p.STAT),
+            actor.sftp.call(kind, s(path)),
+            same_attrs,
+        )
 
     async def _fstat(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: True)
         if handle is not None:
-            await self._both(actor, f"fstat {name_of(handle)}", lambda: self.model.fstat(handle),
-                             actor.sftp.call(p.FSTAT, s(handle.real)), same_attrs)
+            await self._both(
+                actor,
+                f"fstat {name_of(handle)}",
+                lambda: self.model.fstat(handle),
+                actor.sftp.call(p.FSTAT, s(handle.real)),
+                same_attrs,
+            )
 
     async def _look(self, actor: Actor) -> None:
         await self._look_at(actor, self._path(actor))
 
     async def _look_at(self, actor: Actor, path: str) -> None:
         """OPEN to read, READ of everything, CLOSE."""
+
         def predicted() -> bytes:
             handle = self.model.open(actor.session, path, m.READ)
             self.model.handles.remove(handle)
             return self.model.read(handle, 0, 1 << 62)
+
         await self._both(actor, f"look {path}", predicted, look(actor.sftp, path), lambda want, got: want == got)
 
     async def _list(self, actor: Actor) -> None:
         await self._list_at(actor, self.random.choice(("", "", *DIRECTORIES)))
 
     async def _list_at(self, actor: Actor, path: str) -> None:
-        await self._both(actor, f"list {path or '/'}", lambda: self.model.list(actor.session, path),
-                         actor.sftp.names(path or "/"), same_names)
+        await self._both(
+            actor,
+            f"list {path or '/'}",
+            lambda: self.model.list(actor.session, path),
+            actor.sftp.names(path or "/"),
+            same_names,
+        )
 
     async def _fsetstat(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: True)
         if handle is None:
             return
         size, attrs = self._attrs(self.model.attrs_of(handle).size or 0)
-        await self._both(actor, f"fsetstat {name_of(handle)} {size} {attrs}",
-                         lambda: self.model.fsetstat(handle, size, attrs),
-                         actor.sftp.fsetstat(handle.real, file_attrs(size, attrs)))
+        await self._both(
+            actor,
+            f"fsetstat {name_of(handle)} {size} {attrs}",
+            lambda: self.model.fsetstat(handle, size, attrs),
+            actor.sftp.fsetstat(handle.real, file_attrs(size, attrs)),
+        )
 
     async def _setstat(self, actor: Actor) -> None:
         path = self._path(actor)
         size, attrs = self._attrs(self.random.randrange(3 * CHUNK_SIZE))
-        await self._both(actor, f"setstat {path} {size} {attrs}",
-                         lambda: self.model.setstat(actor.session, path, size, attrs),
-                         actor.sftp.setstat(path, file_attrs(size, attrs)))
+        await self._both(
+            actor,
+            f"setstat {path} {size} {attrs}",
+            lambda: self.model.setstat(actor.session, path, size, attrs),
+            actor.sftp.setstat(path, file_attrs(size, attrs)),
+        )
 
     async def _remove(self, actor: Actor) -> None:
         path = self._path(actor)
-        await self._both(actor, f"remove {path}", lambda: self.model.remove(actor.session, path),
-                         actor.sftp.remove(path))
+        await self._both(
+            actor, f"remove {path}", lambda: self.model.remove(actor.session, path), actor.sftp.remove(path)
+        )
 
     async def _rename(self, actor: Actor) -> None:
         source, target = self._any_path(actor), self._any_path(actor)
         replace = self.random.random() < 0.5
-        await self._both(actor, f"rename {source} to {target}{' replacing' if replace else ''}",
-                         lambda: self.model.rename(actor.session, source, target, replace),
-                         actor.sftp.rename(source, target, replace=replace))
+        await self._both(
+            actor,
+            f"rename {source} to {target}{' replacing' if replace else ''}",
+            lambda: self.model.rename(actor.session, source, target, replace),
+            actor.sftp.rename(source, target, replace=replace),
+        )
 
     async def _mkdir(self, actor: Actor) -> None:
         path = self._directory()
-        await self._both(actor, f"mkdir {path}", lambda: self.model.mkdir(actor.session, path),
-                         actor.sftp.call(p.MKDIR, s(path), b"\0\0\0\0"))
+        await self._both(
+            actor,
+            f"mkdir {path}",
+            lambda: self.model.mkdir(actor.session, path),
+            actor.sftp.call(p.MKDIR, s(path), b"\0\0\0\0"),
+        )
 
     async def _rmdir(self, actor: Actor) -> None:
         path = self._directory()
-        await self._both(actor, f"rmdir {path}", lambda: self.model.rmdir(actor.session, path),
-                         actor.sftp.call(p.RMDIR, s(path)))
+        await self._both(
+            actor, f"rmdir {path}", lambda: self.model.rmdir(actor.session, path), actor.sftp.call(p.RMDIR, s(path))
+        )
 
     async def _link(self, actor: Actor) -> None:
         source, target = self._path(actor), self._path(actor)
-        await self._both(actor, f"link {source} {target}", lambda: self.model.link(actor.session, source, target),
-                         actor.sftp.hardlink(source, target))
+        await self._both(
+            actor,
+            f"link {source} {target}",
+            lambda: self.model.link(actor.session, source, target),
+            actor.sftp.hardlink(source, target),
+        )
 
     async def _lose(self, actor: Actor) -> None:
         await self._both(actor, "lose", lambda: self.model.lose(actor.session), actor.again())
@@ -351,8 +464,12 @@ class Play:
         for handle in list(self.model.handles):
             if handle.is_owner and handle.upload.file is None and not handle.upload.is_removed and which(handle):
                 actor = next(a for a in self.actors if a.session is handle.session)
-                await self._both(actor, f"checkpoint {name_of(handle)}", lambda h=handle: self.model.checkpoint(h),
-                                 actor.checkpoint(handle))
+                await self._both(
+                    actor,
+                    f"checkpoint {name_of(handle)}",
+                    lambda h=handle: self.model.checkpoint(h),
+                    actor.checkpoint(handle),
+                )
                 handle.upload.is_unsaved, handle.upload.is_told = False, True
 
     # --- drawing ---------------------------------------------------------------------------------
@@ -378,8 +495,20 @@ class Play:
     def _size(self, present: int) -> int:
         """An offset or size, on or near an edge."""
         edge = CHUNK_SIZE * self.random.randrange(self._most // CHUNK_SIZE + 1)
-        size = self.random.choice((0, 1, present, present - 1, present + 1, present // 2, edge, edge - 1, edge + 1,
-                                   self.random.randrange(self._most)))
+        size = self.random.choice(
+            (
+                0,
+                1,
+                present,
+                present - 1,
+                present + 1,
+                present // 2,
+                edge,
+                edge - 1,
+                edge + 1,
+                self.random.randrange(self._most),
+            )
+        )
         return max(0, min(size, self._most))
 
     def _attrs(self, present: int) -> tuple[int | None, dict[str, int]]:

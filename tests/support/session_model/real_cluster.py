@@ -72,8 +72,14 @@ class RealActor(Actor):
         for _ in range(LOGIN_TRIES):
             host, port = self._cluster.node(next(self._nodes))["sftp"].rsplit(":", 1)
             self._connection = await asyncssh.connect(
-                host, int(port), known_hosts=self._cluster.about["known_hosts"], username=self.session.user,
-                config=[], agent_path=None, client_keys=[self._cluster.about["users"][0]["key"]])
+                host,
+                int(port),
+                known_hosts=self._cluster.about["known_hosts"],
+                username=self.session.user,
+                config=[],
+                agent_path=None,
+                client_keys=[self._cluster.about["users"][0]["key"]],
+            )
             self._address = "{}:{}".format(*self._connection.get_extra_info("sockname")[:2])
             self.member = (await self._sessions())[self._address]
             if self.member != self.apart_from.member or self.apart_from is self:
@@ -106,6 +112,5 @@ class RealActor(Actor):
 
     async def _sessions(self) -> dict[str, str]:
         """Addresses of the user's sessions, and the members that serve them."""
-        done = await asyncio.to_thread(
-            self._cluster.run, "sessions", "list", "--user", self.session.user, "-o", "json")
+        done = await asyncio.to_thread(self._cluster.run, "sessions", "list", "--user", self.session.user, "-o", "json")
         return {each["address"]: each["member"] for each in json.loads(done.stdout)}

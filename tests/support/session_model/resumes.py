@@ -45,10 +45,12 @@ class Resumes(Names):
                 session.reported[path] = Reported(len(self.partials[place].data), is_partial=True)
             return False
         left = _left_at(file, place)
-        is_hidden = bool(is_size_query and file.data and left and left.hides_size
-                         and (left.is_certain or self.was_protective))
-        session.reported[path] = Reported(0 if is_hidden else len(file.data), is_hidden=is_hidden,
-                                          may_be_old=bool(left or self._replacing(file)))
+        is_hidden = bool(
+            is_size_query and file.data and left and left.hides_size and (left.is_certain or self.was_protective)
+        )
+        session.reported[path] = Reported(
+            0 if is_hidden else len(file.data), is_hidden=is_hidden, may_be_old=bool(left or self._replacing(file))
+        )
         return is_hidden
 
     def _downloads(self, session: Session, path: str) -> None:
@@ -181,15 +183,19 @@ class Resumes(Names):
         elif upload.replaces:
             _may_be_unfinished(upload.file, upload.place, hides_size=upload.hides_size)
         for other in self.uploads:
-            if other is not upload and other.replaces and (other.session, other.place) == (
-                    upload.session, upload.place):
+            if (
+                other is not upload
+                and other.replaces
+                and (other.session, other.place) == (upload.session, upload.place)
+            ):
                 other.is_contested = True
                 _may_be_unfinished(other.file, other.place, hides_size=other.hides_size)
         there = upload.directory.names.get(upload.name)
         is_overtaken = isinstance(there, File) and there.data and there.version != upload.base
         if is_overtaken and (upload.file is None or upload.flags & TRUNC):
-            is_certain = is_interrupted and upload.is_live and not (
-                upload.failure or there.unfinished or self._replacing(there))
+            is_certain = (
+                is_interrupted and upload.is_live and not (upload.failure or there.unfinished or self._replacing(there))
+            )
             there.unfinished.setdefault(upload.place, Unfinished(is_certain))
 
 

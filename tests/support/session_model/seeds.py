@@ -27,8 +27,9 @@ WHO = (("w", "ann", 0), ("o", "ann", 1), ("u", "bob", 1))
 NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62}
 EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA}
 NEVER_TIMINGS = WorkerTimings(checkpoints=CheckpointTimings(every_s=1e9, late_s=1e9, last_s=HANG_LIMIT_S))
-EAGER_TIMINGS = WorkerTimings(checkpoints=CheckpointTimings(every_s=0.004, late_s=0.007, last_s=HANG_LIMIT_S),
-                              tick_s=0.002)
+EAGER_TIMINGS = WorkerTimings(
+    checkpoints=CheckpointTimings(every_s=0.004, late_s=0.007, last_s=HANG_LIMIT_S), tick_s=0.002
+)
 
 
 @dataclass
@@ -63,8 +64,14 @@ async def _run(seed: int, steps: int, folder: Path, timings: WorkerTimings) -> R
     lazily = seed % 2 == 1
     tasks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes] if lazily else []
     large = CHUNK_SIZE < 1 << 20
-    play = Play(seed, model, actors, most_bytes=(70 if large else 5) * CHUNK_SIZE,
-                largest_write=min(3 * CHUNK_SIZE, 250_000), synced=Synced.LAZILY if lazily else Synced.NEVER)
+    play = Play(
+        seed,
+        model,
+        actors,
+        most_bytes=(70 if large else 5) * CHUNK_SIZE,
+        largest_write=min(3 * CHUNK_SIZE, 250_000),
+        synced=Synced.LAZILY if lazily else Synced.NEVER,
+    )
     report = Report(seed, trace=play.trace, seen=play.seen)
     try:
         async with asyncio.timeout(300):

@@ -63,8 +63,9 @@ _POSITION: ContextVar[Position | None] = ContextVar("position", default=None)
 class TwoNodes:
     """A cluster of two nodes in `folder`. `login` gives sessions; `close` ends it."""
 
-    def __init__(self, folder: Path, users: list[str], *, is_inline: bool = False,
-                 timings: WorkerTimings = PATIENT) -> None:
+    def __init__(
+        self, folder: Path, users: list[str], *, is_inline: bool = False, timings: WorkerTimings = PATIENT
+    ) -> None:
         self.world = World(folder / "state.db")
         self.world.now_ms = now_ms()  # the nodes compare expiry times with the real clock
         self.world.rise()
@@ -85,9 +86,14 @@ class TwoNodes:
 
     async def register_inline_uploads(self) -> None:
         """As if they were a second old: the contract lets an exclusive create miss younger ones."""
-        await asyncio.gather(*(channel.begin_registration(handle) for node in self.nodes
-                               for handles in node.connections.inline.by_session.values()
-                               for handle, channel in handles.items()))
+        await asyncio.gather(
+            *(
+                channel.begin_registration(handle)
+                for node in self.nodes
+                for handles in node.connections.inline.by_session.values()
+                for handle, channel in handles.items()
+            )
+        )
 
     def apply(self, command: c.Command, **envelope: Any) -> dict[str, Any]:
         """Commits a command, and tells who had an upload taken over."""
@@ -129,8 +135,11 @@ class Node:
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
         epoch = _Epoch(cluster, f"id-{name}")
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
-        self._routes = Routes(self.files, InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False),
-                              StagedUploads(state, epoch, _Chunks(self), lambda: True))
+        self._routes = Routes(
+            self.files,
+            InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False),
+            StagedUploads(state, epoch, _Chunks(self), lambda: True),
+        )
         link: Any = _Link(self)
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
@@ -414,7 +423,8 @@ class _Chunks:
             assert sum(lengths[full:]) > tail
             del lengths[full:], wanted[full:]
         assert len(lengths) == len(wanted) and all(
-            length - size in (0, ENCRYPTION_BYTES) for length, size in zip(lengths, wanted, strict=True)), "not whole"
+            length - size in (0, ENCRYPTION_BYTES) for length, size in zip(lengths, wanted, strict=True)
+        ), "not whole"
         return self._node.cluster.world.placement
 
     def _length(self, chunk_id: bytes) -> int:

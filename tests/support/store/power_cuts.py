@@ -25,8 +25,14 @@ class PowerCuts:
         self._times = {name: (directory / name).stat().st_mtime_ns for name in self._names}
         self.cuts = 0
         self._is_looking = False
-        for module, name in ((os, "fsync"), (os, "fdatasync"), (os, "ftruncate"), (os, "unlink"), (os, "rename"),
-                             (holes, "punch")):
+        for module, name in (
+            (os, "fsync"),
+            (os, "fdatasync"),
+            (os, "ftruncate"),
+            (os, "unlink"),
+            (os, "rename"),
+            (holes, "punch"),
+        ):
             monkeypatch.setattr(module, name, self._wrap(name, getattr(module, name)))
 
     def _present(self):
@@ -48,18 +54,20 @@ class PowerCuts:
                 self._cut()
                 self._is_looking = False
             return result
+
         return call
 
     def _happened(self, name, number, fd, *rest):
         if name == "ftruncate":
-            del self._data.setdefault(number, bytearray())[rest[0]:]
+            del self._data.setdefault(number, bytearray())[rest[0] :]
         elif name == "punch":
             start, end = rest
             self._data[number][start:end] = bytes(end - start)
         elif (path := Path(os.readlink(f"/proc/self/fd/{fd}"))).is_dir():
             synced = path.relative_to(self._directory)
-            self._names = ({name: number for name, number in self._names.items() if name.parent != synced}
-                           | {name: number for name, number in self._present().items() if name.parent == synced})
+            self._names = {name: number for name, number in self._names.items() if name.parent != synced} | {
+                name: number for name, number in self._present().items() if name.parent == synced
+            }
         else:
             with open(f"/proc/self/fd/{fd}", "rb") as file:
                 self._data[number] = bytearray(file.read())

@@ -114,5 +114,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
     for (_, file), took_s in _measured_s.items():
         by_folder[str(Path(*Path(file).parent.parts[:2]))] += took_s
     if config.getoption("numprocesses", None):
-        terminalreporter.write_line(f"{by_folder.total():.0f} test-seconds: " + ", ".join(
-            f"{folder} {took_s:.0f}" for folder, took_s in by_folder.most_common()))
+        terminalreporter.write_line(
+            f"{by_folder.total():.0f} test-seconds: "
+            + ", ".join(f"{folder} {took_s:.0f}" for folder, took_s in by_folder.most_common())
+        )

@@ -78,8 +78,9 @@ class Request:
         return json.dumps(asdict(self)).encode()
 
 
-def run(words: Sequence[Any], *, env: Mapping[str, str], timeout: float,
-        input: bytes | None = None) -> subprocess.CompletedProcess[bytes]:
+def run(
+    words: Sequence[Any], *, env: Mapping[str, str], timeout: float, input: bytes | None = None
+) -> subprocess.CompletedProcess[bytes]:
     """As `subprocess.run([*RAFTMFT, *words], capture_output=True, ...)`. May be called from any thread."""
     arguments = [*RAFTMFT, *map(os.fsdecode, words)]
     request = Request(arguments, dict(env), os.getcwd(), [0, 1, 2], math.ceil(timeout)).encoded()
@@ -140,12 +141,19 @@ class _Forked(subprocess.Popen):
         streams = (given["p2cread"], given["c2pwrite"], given["errwrite"])
         fds = {number: number if fd == -1 else fd for number, fd in enumerate(streams)}
         fds |= {fd: fd for fd in given["pass_fds"]}
-        request = Request(given["args"], dict(given["env"] or os.environ), os.fsdecode(given["cwd"] or os.getcwd()),
-                          list(fds), new_session=given["start_new_session"], prelude=self._prelude)
+        request = Request(
+            given["args"],
+            dict(given["env"] or os.environ),
+            os.fsdecode(given["cwd"] or os.getcwd()),
+            list(fds),
+            new_session=given["start_new_session"],
+            prelude=self._prelude,
+        )
         self.pid = self._fork(request, list(fds.values()))
         self._child_created = True
-        self._close_pipe_fds(*(given[end] for end in (
-            "p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")))
+        self._close_pipe_fds(
+            *(given[end] for end in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite"))
+        )
 
     def _fork(self, request: Request, fds: list[int]) -> int:
         from tests.support import tiers
@@ -209,9 +217,16 @@ def _start_server(name: str, env: Mapping[str, str]) -> socket.socket:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     results = str(slow_results.folder or "")
     with theirs:
-        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name, results], env, file_actions=[
-            (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
-            (os.POSIX_SPAWN_DUP2, 1, 2)])
+        os.posix_spawn(
+            sys.executable,
+            [sys.executable, "-P", __file__, name, results],
+            env,
+            file_actions=[
+                (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0),
+                (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
+                (os.POSIX_SPAWN_DUP2, 1, 2),
+            ],
+        )
     return ours
 
 

@@ -26,8 +26,14 @@ def for_commands() -> None:
     """Warms up short commands, which import much only when they need it."""
     groups = [module.name for module in pkgutil.iter_modules(cli.__path__, "raftmft.cli.") if module.ispkg]
     _import_all("raftmft.cli", *groups, "raftmft.repository")
-    _import("rich.console", "rich.text", "raftmft.node.keys.publickeys", "raftmft.server.offline.backups",
-            "raftmft.features.transfers.reports.formats", "raftmft.features.transfers.reports.receipts")
+    _import(
+        "rich.console",
+        "rich.text",
+        "raftmft.node.keys.publickeys",
+        "raftmft.server.offline.backups",
+        "raftmft.features.transfers.reports.formats",
+        "raftmft.features.transfers.reports.receipts",
+    )
     _build_validators()
 
 
@@ -97,8 +103,9 @@ def _fill_node_caches() -> None:
         commands._command_encoder(kind)
         commands._command_decoder(kind)
     for name, module in list(sys.modules.items()):
-        if name.startswith(("raftmft.node.services.", "raftmft.node.auth.", "raftmft.node.chunks.chunks",
-                            "raftmft.worker.main")):
+        if name.startswith(
+            ("raftmft.node.services.", "raftmft.node.auth.", "raftmft.node.chunks.chunks", "raftmft.worker.main")
+        ):
             for _, service in inspect.getmembers(module, inspect.isclass):
                 if service.__module__ == name:
                     _marked_methods(service)
@@ -112,8 +119,10 @@ def _use_tls() -> None:
         certificates.write_member_files(files, authority.certificate, certificates.issue_member(authority, "member"))
         certificates.load_member(files)
         there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-        ends = (certificates.client_context(files).wrap_bio(back, there),
-                certificates.server_context(files).wrap_bio(there, back, server_side=True))
+        ends = (
+            certificates.client_context(files).wrap_bio(back, there),
+            certificates.server_context(files).wrap_bio(there, back, server_side=True),
+        )
     for end in ends * 2:
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()

@@ -16,6 +16,7 @@ MIB = 1 << 20
 
 def run(node: FakeNode, test: Callable[[RawSftp], Awaitable[Any]], **options: Any) -> Any:
     """Runs a test on a channel of its own."""
+
     async def main() -> Any:
         sftp = await RawSftp.open(node, **options)
         try:

@@ -119,5 +119,15 @@ def make(account: Account, folder: Path, broken: list[str], *, window: int = 4) 
     writer = ChunkWriter(link, str(folder), "other", 64 << 20, broken.append)
     writer._segments = account  # type: ignore[assignment]
     begun = Begun(1, 0, 0o100644, Base(0, EMPTY, []))
-    return Upload(link, writer, ChunkReader(link, str(folder)), Budget(3), 1, begun, CheckpointTimings(), window=window,
-                  is_append=False, is_truncated=True)
+    return Upload(
+        link,
+        writer,
+        ChunkReader(link, str(folder)),
+        Budget(3),
+        1,
+        begun,
+        CheckpointTimings(),
+        window=window,
+        is_append=False,
+        is_truncated=True,
+    )

@@ -85,12 +85,14 @@ class File:
 
     def entry(self) -> Entry:
         if self.target is not None:
-            return Entry(self.id, self.version, "link", len(self.target), 1000, 1000, 0o120777, 1000, 1000, 1,
-                         self.target)
+            return Entry(
+                self.id, self.version, "link", len(self.target), 1000, 1000, 0o120777, 1000, 1000, 1, self.target
+            )
         if self.manifest is None:
             return Entry(self.id, self.version, "dir", 0, 1000, 1000, self.mode | 0o040000, *self.times, 1)
-        return Entry(self.id, self.version, "file", self.manifest.size, 1000, 1000, self.mode | 0o100000,
-                     *self.times, 1)
+        return Entry(
+            self.id, self.version, "file", self.manifest.size, 1000, 1000, self.mode | 0o100000, *self.times, 1
+        )
 
 
 class FakeNode:
@@ -102,10 +104,20 @@ class FakeNode:
     which may give fields of FtpConfig, it also listens on `ftp_port` and `ftp_implicit_port`; clients trust `ftp_ca`.
     """
 
-    def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 120, keepalive_s: float = 0,
-                 changes: str = "", timed_checkpoints: bool = False, manual_clock: bool = False,
-                 new_interpreter: bool = False, ftp: bool | dict[str, Any] = False,
-                 timings: dict[str, float] | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        window_chunks: int = 8,
+        login_timeout_s: int = 120,
+        keepalive_s: float = 0,
+        changes: str = "",
+        timed_checkpoints: bool = False,
+        manual_clock: bool = False,
+        new_interpreter: bool = False,
+        ftp: bool | dict[str, Any] = False,
+        timings: dict[str, float] | None = None,
+    ) -> None:
         self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
         self.log: list[tuple[str, Any]] = []
@@ -114,7 +126,8 @@ class FakeNode:
         self.trouble: dict[str, tuple[str, Any]] = {}
         self.gates: dict[str, asyncio.Event] = {}
         self.files: dict[str, dict[Key, File]] = {
-            user: {(): File(number, None, 0o755)} for number, user in enumerate(("anna", "bert"), 1)}
+            user: {(): File(number, None, 0o755)} for number, user in enumerate(("anna", "bert"), 1)
+        }
         self.partials: dict[tuple[str, Key], Manifest] = {}
         self.uploads: dict[int, dict[str, Any]] = {}
         self.sessions: dict[int, str] = {}
@@ -157,11 +170,16 @@ class FakeNode:
         self._disconnects.touch()
         self.clock_s = 0.0
         self.advance(0)
-        prelude = "\n".join([
-            "from tests.support.worker.worker_changes import *", f"record_disconnects({str(self._disconnects)!r})",
-            f"use_manual_clock({str(self._clock)!r})" if manual_clock else "", changes,
-            f"from {forked.WORKER_MODULE} import main",
-            f"raise SystemExit(main(timings=timings_for_tests({timed_checkpoints=}, **{timings or {}})))"])
+        prelude = "\n".join(
+            [
+                "from tests.support.worker.worker_changes import *",
+                f"record_disconnects({str(self._disconnects)!r})",
+                f"use_manual_clock({str(self._clock)!r})" if manual_clock else "",
+                changes,
+                f"from {forked.WORKER_MODULE} import main",
+                f"raise SystemExit(main(timings=timings_for_tests({timed_checkpoints=}, **{timings or {}})))",
+            ]
+        )
         self._is_new_interpreter = new_interpreter
         self.process = self._start_worker(prelude, link_there.fileno(), handover_there.fileno())
         link_there.close()
@@ -186,6 +204,7 @@ class FakeNode:
 
     def close(self) -> None:
         """Ends the worker by its link, as a node's end does."""
+
         def stop() -> None:
             for task in self._tasks:
                 task.cancel()
@@ -198,12 +217,20 @@ class FakeNode:
         self.process.wait(60)
 
     # --- for tests -------------------------------------------------------------------------------
-    def ssh_settings(self, *keys: asyncssh.SSHKey, announced: tuple[asyncssh.SSHKey, ...] = (),
-                     algorithms: str = "modern") -> Settings:
+    def ssh_settings(
+        self, *keys: asyncssh.SSHKey, announced: tuple[asyncssh.SSHKey, ...] = (), algorithms: str = "modern"
+    ) -> Settings:
         """As a node gives them; by default this node's one host key."""
-        return Settings(algorithms, [key.export_private_key() for key in keys or (self.host_key,)],
-                        [key.export_private_key() for key in announced], self.keepalive_s, CONTENT_KEYS, True,
-                        https_certificate=self._certificate, ftp=self._ftp)
+        return Settings(
+            algorithms,
+            [key.export_private_key() for key in keys or (self.host_key,)],
+            [key.export_private_key() for key in announced],
+            self.keepalive_s,
+            CONTENT_KEYS,
+            True,
+            https_certificate=self._certificate,
+            ftp=self._ftp,
+        )
 
     def set_ftp(self, **fields: Any) -> None:
         """Changes fields of FtpConfig for new connections."""
@@ -228,9 +255,12 @@ class FakeNode:
         ids = [joined[i : i + 32] for i in range(0, len(joined), 32)] + manifest.data_ids()
         keys = ContentKeys()
         keys.go_by(CONTENT_KEYS, encrypts=True)
-        data = b"".join(keys.decrypt(reader.read(self.places[chunk_id], chunk_id),
-                                     min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE))
-                        for number, chunk_id in enumerate(ids))
+        data = b"".join(
+            keys.decrypt(
+                reader.read(self.places[chunk_id], chunk_id), min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE)
+            )
+            for number, chunk_id in enumerate(ids)
+        )
         reader.close()
         assert len(data) == manifest.size
         return data
@@ -287,11 +317,18 @@ class FakeNode:
         asyncio.run_coroutine_threadsafe(self._send(wire.notification(notification)), self._loop).result(60)
         self.ask(RevokeUpload(0))
 
-    def sftp(self, batch: str, *options: str, check: bool = True, timeout_s: float = 60, user: str = "anna",
-             ) -> subprocess.CompletedProcess[bytes]:
+    def sftp(
+        self,
+        batch: str,
+        *options: str,
+        check: bool = True,
+        timeout_s: float = 60,
+        user: str = "anna",
+    ) -> subprocess.CompletedProcess[bytes]:
         """OpenSSH's client runs a batch."""
-        done = subprocess.run(self.sftp_command(*options, user=user), input=batch.encode(), capture_output=True,
-                              timeout=timeout_s)
+        done = subprocess.run(
+            self.sftp_command(*options, user=user), input=batch.encode(), capture_output=True, timeout=timeout_s
+        )
         assert not check or done.returncode == 0, done.stderr.decode(errors="replace")
         return done
 
@@ -299,15 +336,43 @@ class FakeNode:
         """Its command line; the batch is read from standard input."""
         program = shutil.which("sftp")
         assert program, "OpenSSH's sftp is needed"
-        return [program, "-q", "-b", "-", "-P", str(self.port), "-F", "/dev/null", "-i", str(self.key_file), *options,
-                "-o", "IdentitiesOnly=yes", "-o", "BatchMode=yes", "-o", "StrictHostKeyChecking=yes",
-                "-o", f"UserKnownHostsFile={self.known_hosts}", f"{user}@127.0.0.1"]
+        return [
+            program,
+            "-q",
+            "-b",
+            "-",
+            "-P",
+            str(self.port),
+            "-F",
+            "/dev/null",
+            "-i",
+            str(self.key_file),
+            *options,
+            "-o",
+            "IdentitiesOnly=yes",
+            "-o",
+            "BatchMode=yes",
+            "-o",
+            "StrictHostKeyChecking=yes",
+            "-o",
+            f"UserKnownHostsFile={self.known_hosts}",
+            f"{user}@127.0.0.1",
+        ]
 
     async def connect(self, **options: Any) -> Any:
         """An asyncssh client's connection."""
-        return await asyncssh.connect("127.0.0.1", self.port, **{
-            "known_hosts": str(self.known_hosts), "username": "anna", "client_keys": [self.key], "config": [],
-            "agent_path": None, **options})
+        return await asyncssh.connect(
+            "127.0.0.1",
+            self.port,
+            **{
+                "known_hosts": str(self.known_hosts),
+                "username": "anna",
+                "client_keys": [self.key],
+                "config": [],
+                "agent_path": None,
+                **options,
+            },
+        )
 
     # --- the link --------------------------------------------------------------------------------
     async def _begin(self) -> None:
@@ -338,8 +403,9 @@ class FakeNode:
     async def _accept_ftp(self, listener: socket.socket, *, is_implicit: bool) -> None:
         while True:
             connection, (host, port) = await self._loop.sock_accept(listener)
-            message = handover.NewFtpConnection(f"{host}:{port}", port, self.login_timeout_s, is_implicit, "127.0.0.1",
-                                                False, gateway=self.gateway)
+            message = handover.NewFtpConnection(
+                f"{host}:{port}", port, self.login_timeout_s, is_implicit, "127.0.0.1", False, gateway=self.gateway
+            )
             socket.send_fds(self.handover_socket, [handover.encode(message)], [connection.fileno()])
             connection.close()
 
@@ -400,8 +466,9 @@ class FakeNode:
         assert pid == self.process.pid
         return Greeting("n1", self.ssh_settings(), str(self.store), "w0", 64 << 20, self.window_chunks, "raftmft_test")
 
-    def _auth_password(self, user: str, address: str, connection: int, password: str, new_password: None,
-                       client: str) -> Any:
+    def _auth_password(
+        self, user: str, address: str, connection: int, password: str, new_password: None, client: str
+    ) -> Any:
         if password != f"{user}-secret" or user not in self.files:
             raise Refuse("permission", "wrong user or password")
         return self._auth_login(user, address, connection, Proof("password", 1), client)
@@ -474,21 +541,29 @@ class FakeNode:
             raise Refuse("not_found")
         return found
 
-    def _fs_list(self, session: int, path: Key, after: bytes | None, limit: int,
-                 own: bool = False) -> Any:
+    def _fs_list(self, session: int, path: Key, after: bytes | None, limit: int, own: bool = False) -> Any:
         if self._found(session, path).manifest is not None:
             raise Refuse("not_a_directory")
-        names = sorted(key[-1] for key in self._tree(session)
-                       if len(key) == len(path) + 1 and key[:-1] == path and key[-1] > (after or b""))
+        names = sorted(
+            key[-1]
+            for key in self._tree(session)
+            if len(key) == len(path) + 1 and key[:-1] == path and key[-1] > (after or b"")
+        )
 
         def row(name: bytes, at: Key) -> Row:
             e = self._found(session, at).entry()
             return name, e.size, e.uid, e.gid, e.mode, e.atime, e.mtime, e.nlink
 
         dots = [] if after is not None else [row(b".", path), row(b"..", path[:-1])]
-        return Page(dots + [row(name, (*path, name)) for name in names[:limit]], len(names) > limit,
-                    [(about["key"][-1], n) for n, about in sorted(self.uploads.items())
-                     if own and about["session"] == session and about["key"][:-1] == path])
+        return Page(
+            dots + [row(name, (*path, name)) for name in names[:limit]],
+            len(names) > limit,
+            [
+                (about["key"][-1], n)
+                for n, about in sorted(self.uploads.items())
+                if own and about["session"] == session and about["key"][:-1] == path
+            ],
+        )
 
     def _places(self, manifest: Manifest) -> list[Place | None]:
         return [self.places.get(i) for i in manifest.id_list()]
@@ -497,14 +572,23 @@ class FakeNode:
         file = self._found(session, self._led(session, path))
         if file.manifest is None:
             raise Refuse("is_a_directory")
-        return Opened(self._next(), file.id, file.version, file.entry(), file.manifest, self._places(file.manifest),
-                      file.digest, self.digests.get((file.id, file.version), {}))
+        return Opened(
+            self._next(),
+            file.id,
+            file.version,
+            file.entry(),
+            file.manifest,
+            self._places(file.manifest),
+            file.digest,
+            self.digests.get((file.id, file.version), {}),
+        )
 
     def _fs_note_sent_name(self, session: int, path: Key, sent: bytes) -> None:
         pass
 
-    def _fs_begin(self, session: int, path: Key, create: bool, truncate: bool, exclusive: bool, append: bool,
-                  mode: int | None) -> Any:
+    def _fs_begin(
+        self, session: int, path: Key, create: bool, truncate: bool, exclusive: bool, append: bool, mode: int | None
+    ) -> Any:
         user, key = self.sessions[session], self._led(session, path)
         if key[:-1] not in self._tree(session):
             raise Refuse("not_found")
@@ -522,8 +606,16 @@ class FakeNode:
             self.uploads = {n: u for n, u in self.uploads.items() if u["key"] != key}
         number = self._next()
         manifest = EMPTY if truncate else (partial or (file.manifest if file else None) or EMPTY)
-        self.uploads[number] = {"session": session, "user": user, "key": key, "file": file, "mode": mode,
-                                "base": file and file.version, "truncate": truncate, "append": append}
+        self.uploads[number] = {
+            "session": session,
+            "user": user,
+            "key": key,
+            "file": file,
+            "mode": mode,
+            "base": file and file.version,
+            "truncate": truncate,
+            "append": append,
+        }
         mode = 0o100000 | (file.mode if file else 0o644 if mode is None else mode)
         base = Base(file.version if file else 0, manifest, self._places(manifest))
         return Begun(number, file.id if file else 0, mode, base)
@@ -539,8 +631,18 @@ class FakeNode:
         if about["file"] is None:
             self.partials[about["user"], about["key"]] = content
 
-    def _fs_publish(self, session: int, upload: int, path: Key, content: Manifest, digest: str,
-                    attrs: Attrs, base: int, goes_on: bool, condition: None) -> Any:
+    def _fs_publish(
+        self,
+        session: int,
+        upload: int,
+        path: Key,
+        content: Manifest,
+        digest: str,
+        attrs: Attrs,
+        base: int,
+        goes_on: bool,
+        condition: None,
+    ) -> Any:
         assert content.problem() is None, content.problem()
         about = self._upload(upload)
         tree = self.files[about["user"]]
@@ -596,11 +698,11 @@ class FakeNode:
             raise Refuse("exists", "it exists")
         for about in self.uploads.values():
             if about["user"] == user and about["key"][: len(source)] == source:
-                about["key"] = target + about["key"][len(source):]
+                about["key"] = target + about["key"][len(source) :]
         if (user, source) in self.partials:
             self.partials[user, target] = self.partials.pop((user, source))
         for key in [key for key in tree if key[: len(source)] == source]:
-            tree[target + key[len(source):]] = tree.pop(key)
+            tree[target + key[len(source) :]] = tree.pop(key)
 
     def _fs_base(self, session: int, upload: int) -> Any:
         file = self._upload(upload)["file"]
@@ -625,8 +727,7 @@ class FakeNode:
         self._found(session, path)
         return Space(total=100_000, free=3000, files=5, read_only=True)
 
-    def _fs_setstat(self, session: int, path: Key, file: int, attrs: Attrs,
-                    follow: bool = True) -> Any:
+    def _fs_setstat(self, session: int, path: Key, file: int, attrs: Attrs, follow: bool = True) -> Any:
         found = next((f for f in self._tree(session).values() if f.id == file), None) if file else None
         found = found or self._found(session, path)
         found.mode = found.mode if attrs.mode is None else attrs.mode

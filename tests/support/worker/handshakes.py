@@ -30,6 +30,7 @@ def sending(before: int, inject: Callable[[Any], None], *, strict: bool) -> type
     """A client that sends something more before its first packet of this type. Without `strict` it does not offer
     strict key exchange, as clients before 2024.
     """
+
     class Client(asyncssh.SSHClient):
         def connection_made(self, conn: Any) -> None:
             send, done = conn.send_packet, []
@@ -55,5 +56,6 @@ def is_refused(node: FakeNode, reason: str, client: type[asyncssh.SSHClient], **
         with node.disconnects(reason), pytest.raises(CONNECTION_ENDED):
             connection = await asyncio.wait_for(node.connect(client_factory=client, **options), 60)
             connection.close()
+
     asyncio.run(main())
     assert len(node.ops("auth.login")) + len(node.ops("auth.password")) == sessions

@@ -95,8 +95,9 @@ class RawSftp:
 
     async def write(self, handle: bytes, offset: int, data: bytes) -> None:
         """WRITE of any length, cut to what a packet takes, all sent before the first answer is read."""
-        numbers = [self.send_write(handle, offset + i, data[i : i + p.MAX_DATA])
-                   for i in range(0, len(data), p.MAX_DATA)]
+        numbers = [
+            self.send_write(handle, offset + i, data[i : i + p.MAX_DATA]) for i in range(0, len(data), p.MAX_DATA)
+        ]
         for number in numbers:
             await self.answer(number)
 
@@ -179,8 +180,9 @@ class RawSftp:
 
     async def copy(self, source: bytes, target: bytes, offset: int = 0, length: int = 0, to: int = 0) -> None:
         """copy-data."""
-        await self.extended("copy-data", s(source), struct.pack(">QQ", offset, length), s(target),
-                            struct.pack(">Q", to))
+        await self.extended(
+            "copy-data", s(source), struct.pack(">QQ", offset, length), s(target), struct.pack(">Q", to)
+        )
 
     async def put(self, path: str, data: bytes, flags: int = PUT) -> None:
         """A whole file."""

@@ -56,6 +56,7 @@ def record_disconnects(path: str) -> None:
 
 def use_manual_clock(path: str) -> None:
     """Keepalives and the idle time of sessions follow the number of seconds in a file."""
+
     def now_s() -> float:
         return float(Path(path).read_text())
 

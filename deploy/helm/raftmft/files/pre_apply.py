@@ -32,11 +32,18 @@ Document = dict[str, Any]
 def request(group: str, resource: str, patch: Document | None = None) -> Document:
     """Reads or patches a resource of the pod's namespace. Returns {} if it does not exist."""
     namespace, token = ((ACCOUNT / name).read_text().strip() for name in ("namespace", "token"))
-    server = HTTPSConnection(os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"]),
-                             timeout=REQUEST_TIMEOUT_S, context=tls_context())
-    server.request("PATCH" if patch else "GET", f"/apis/{group}/v1/namespaces/{namespace}/{resource}",
-                   patch and json.dumps(patch),
-                   {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"})
+    server = HTTPSConnection(
+        os.environ["KUBERNETES_SERVICE_HOST"],
+        int(os.environ["KUBERNETES_SERVICE_PORT"]),
+        timeout=REQUEST_TIMEOUT_S,
+        context=tls_context(),
+    )
+    server.request(
+        "PATCH" if patch else "GET",
+        f"/apis/{group}/v1/namespaces/{namespace}/{resource}",
+        patch and json.dumps(patch),
+        {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"},
+    )
     answer = server.getresponse()
     if answer.status not in (200, 404):
         raise HTTPException(f"HTTP {answer.status}")
@@ -58,9 +65,11 @@ def hand_over(mode: str, name: str, job: str, send: Callable[..., Document] = re
         # Helm has created this Job in the same way in which it will apply the StatefulSet.
         creators = send("batch", f"jobs/{job}").get("metadata", {}).get("managedFields", ())
         if not any(entry["operation"] == "Apply" for entry in creators):
-            return (f"without server-side apply, this change would scale {name} to one pod. If it was a rollback, "
-                    f"cancel it with helm rollback {name}. Then run helm upgrade --set autoscaling.enabled=true, "
-                    "under Helm 4 with --server-side=true")
+            return (
+                f"without server-side apply, this change would scale {name} to one pod. If it was a rollback, "
+                f"cancel it with helm rollback {name}. Then run helm upgrade --set autoscaling.enabled=true, "
+                "under Helm 4 with --server-side=true"
+            )
     entries, has_changed = metadata.get("managedFields", []), False
     for entry in entries:
         fields = entry.get("fieldsV1", {}).get("f:spec", {})
@@ -70,8 +79,11 @@ def hand_over(mode: str, name: str, job: str, send: Callable[..., Document] = re
             has_changed = True
     if has_changed:
         kept = [entry for entry in entries if entry.get("fieldsV1") != {"f:spec": {}}]
-        send("apps", f"statefulsets/{name}",
-             {"metadata": {"resourceVersion": metadata["resourceVersion"], "managedFields": kept}})
+        send(
+            "apps",
+            f"statefulsets/{name}",
+            {"metadata": {"resourceVersion": metadata["resourceVersion"], "managedFields": kept}},
+        )
     return ""
 
 

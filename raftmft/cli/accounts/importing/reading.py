@@ -17,8 +17,9 @@ from raftmft.features.accounts.importing.sources import STREAM
 from raftmft.text.display import one_line
 
 
-def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | None = None,
-         with_passwords: bool = True) -> None:
+def read(
+    found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | None = None, with_passwords: bool = True
+) -> None:
     """Fills the findings with at least one user, or raises ConfigError. "-" is standard input."""
     text = _text(found, file, encoding)
     if is_passwd(text):
@@ -27,8 +28,10 @@ def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | Non
     elif looks_like("shadow", text):
         raise ConfigError(f"{file} is a shadow file; give the passwd file, and pass this one with --shadow")
     elif tree != Tree():
-        raise click.UsageError(f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys, "
-                               "--sshd-config and --min-uid apply only to passwd files.")
+        raise click.UsageError(
+            f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys, "
+            "--sshd-config and --min-uid apply only to passwd files."
+        )
     else:
         read_text(found, file, text, with_passwords=with_passwords)
         require_users(found, file)

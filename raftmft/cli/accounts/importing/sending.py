@@ -22,8 +22,14 @@ ROUTE = "/api/v1/user-import"
 OLD_NODE = "this node runs an older version, which neither records nor compares imports; use an upgraded node"
 
 
-def send(client: Client, found: Findings, *, dry_run: bool, confirm: Callable[[Fields], None] = lambda preview: None,
-         **choices: Any) -> Fields:
+def send(
+    client: Client,
+    found: Findings,
+    *,
+    dry_run: bool,
+    confirm: Callable[[Fields], None] = lambda preview: None,
+    **choices: Any,
+) -> Fields:
     """Imports the findings, and returns the report. Before a sync, `confirm` gets the report of a dry run.
 
     Raises ConfigError if a password violates the cluster's rules.
@@ -53,8 +59,12 @@ def _add_only(client: Client, cluster: Cluster, found: Findings, dry_run: bool) 
         if owners <= known:
             del found.folders[name]
     _hash_passwords(prepare(found, cluster, {}, dry_run=dry_run))
-    done = client.call("POST", "/api/v1/apply", {"document": found.document(), "dry_run": dry_run, "only_new": True},
-                       timeout_s=APPLY_TIMEOUT_S)
+    done = client.call(
+        "POST",
+        "/api/v1/apply",
+        {"document": found.document(), "dry_run": dry_run, "only_new": True},
+        timeout_s=APPLY_TIMEOUT_S,
+    )
     found.remarks.append(OLD_NODE)
     new = [account for name, account in found.users.items() if name not in known]
     return report(found, new, done, dry_run=dry_run) | {"sync": False, "source": ""}
@@ -67,8 +77,9 @@ def _cluster(client: Client) -> Cluster:
     def option(key: str) -> int:
         return int(client.get(f"/api/v1/config/{key}")["value"])
 
-    return Cluster(names, lambda: client.get("/api/v1/status")["feature_level"],
-                   lambda: (option(LENGTH_KEY), option(KINDS_KEY)))
+    return Cluster(
+        names, lambda: client.get("/api/v1/status")["feature_level"], lambda: (option(LENGTH_KEY), option(KINDS_KEY))
+    )
 
 
 def _hash_passwords(accounts: list[Account]) -> None:

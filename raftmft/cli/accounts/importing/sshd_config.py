@@ -37,6 +37,7 @@ class SshdConfig:
 
     def give_start(self, account: Account, uid: str, home: str, groups: list[str]) -> None:
         """Sets the start directory. The user's root is the chroot if there was one, and otherwise the home."""
+
         def filled(text: str) -> str:
             tokens = {"%%": "%", "%h": home, "%d": home, "%u": account.name, "%U": uid}
             return re.sub("%.", lambda match: tokens.get(match[0], match[0]), text)
@@ -53,8 +54,10 @@ class SshdConfig:
             else:
                 start = "/" if home.startswith("/home/") else home
                 account.unread.add("start_directory")
-                account.remark(f"there is no {copy}, so {clipped(home)} is assumed "
-                               f"{'not ' * (start != home)}to exist in the chroot; check the start directory")
+                account.remark(
+                    f"there is no {copy}, so {clipped(home)} is assumed "
+                    f"{'not ' * (start != home)}to exist in the chroot; check the start directory"
+                )
         forced = values.get("forcecommand", ["none"])
         command = values.get("subsystem", []) if forced == ["none"] else forced
         for word, following in zip(command, [*command[1:], ""], strict=False):

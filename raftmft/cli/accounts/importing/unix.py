@@ -54,8 +54,9 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
     found.check()
     people = {name: record for name, record in accounts.items() if not _is_system(record, tree.min_uid)}
     if shadows is None and any(fields[1] == "x" for _, fields in people.values()):
-        raise ConfigError(f"there is no shadow file next to {file}, so locked accounts cannot be detected; give "
-                          "--shadow FILE")
+        raise ConfigError(
+            f"there is no shadow file next to {file}, so locked accounts cannot be detected; give --shadow FILE"
+        )
     memberships, every_group = _memberships(people, groups or {}, tree.min_uid)
     sshd = _sshd_config(found, tree.sshd_config, beside, root)
     provided = _FIELDS + ["groups"] * bool(groups) + ["start_directory"] * bool(sshd and groups)
@@ -65,8 +66,9 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
         with found.at(where), found.user(name, where) as account:
             full_name, *details = comment.split(",")
             account.take_name(full_name)
-            account.fields.update(note=note_of(*details), protocols=SFTP,
-                                  groups=[new_name("group", group) for group in memberships[name]])
+            account.fields.update(
+                note=note_of(*details), protocols=SFTP, groups=[new_name("group", group) for group in memberships[name]]
+            )
             account.protocols = (SFTP,)
             if sshd:
                 sshd.give_start(account, uid, home or "/", every_group[name])
@@ -86,14 +88,17 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
             if shadow is not None:
                 _days(account, shadow, int(found.now.timestamp()) // DAY_S)
     if system := [name for name in accounts if name not in people]:
-        found.remarks.append(f"{counted(len(system), 'system account')} left out (see --min-uid): "
-                             f"{clipped(', '.join(system), 1000)}")
+        found.remarks.append(
+            f"{counted(len(system), 'system account')} left out (see --min-uid): {clipped(', '.join(system), 1000)}"
+        )
     if not groups:
         found.remarks.append(f"no groups were found next to {file}; see --group-file")
     if not any(account.keys for account in found.users.values()):
         found.remarks.append(f"no keys were found below {root}; see --root and --authorized-keys")
-    found.remarks.append("the restrictions in sshd_config, PAM, disk quotas and file permissions are not read: "
-                         "recreate them, and give --no-passwords if the old server accepted only keys")
+    found.remarks.append(
+        "the restrictions in sshd_config, PAM, disk quotas and file permissions are not read: "
+        "recreate them, and give --no-passwords if the old server accepted only keys"
+    )
 
 
 def _sshd_config(found: Findings, given: str | None, beside: Path, root: Path) -> SshdConfig | None:
@@ -117,8 +122,9 @@ def _records(found: Findings, kind: str, file: str, text: str) -> dict[str, Reco
         with found.at(where):
             fields = line.split(":")
             if line[0] in "+-":
-                found.remarks.append(f"{where}: a line for NIS is left out; getent {kind} prints the entries that it "
-                                     "refers to")
+                found.remarks.append(
+                    f"{where}: a line for NIS is left out; getent {kind} prints the entries that it refers to"
+                )
             elif not pattern.fullmatch(line) or fields[0].startswith(">"):
                 raise ValueError(f"this is not a valid line of a {kind} file ({form}); fix or remove it")
             elif records.setdefault(fields[0], (where, fields))[1] != fields:
@@ -162,8 +168,9 @@ def _key_file(pattern: str, name: str, uid: str, home: str) -> str:
     try:
         return os.path.join(home, re.sub("%.?", lambda match: tokens[match[0]], pattern))
     except KeyError:
-        raise ConfigError("--authorized-keys supports only %u (name), %U (uid), %h (home) and %%, as in "
-                          "/etc/ssh/keys/%u") from None
+        raise ConfigError(
+            "--authorized-keys supports only %u (name), %U (uid), %h (home) and %%, as in /etc/ssh/keys/%u"
+        ) from None
 
 
 def _keys(account: Account, root: Path, old_path: str) -> None:
@@ -189,7 +196,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
 
 def _password(account: Account, text: str, where: str, is_wanted: bool) -> None:
     lock = _LOCK.match(text)
-    stored = text[lock.end():] if lock else text
+    stored = text[lock.end() :] if lock else text
     if text in ("!", "!!") and account.keys:  # as useradd leaves it; sshd with PAM accepts the keys
         account.remark(f"has no password ({text}), and logs in by key", where)
     elif text in ("!", "!!") and "keys" in account.unread:

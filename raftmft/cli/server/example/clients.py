@@ -35,8 +35,16 @@ class Clients:
     def sftp(self, user: str, uploads: dict[str, bytes], download: str) -> None:
         """Uploads files and downloads one, in one session."""
         host, port = address_of(self._node["sftp"])
-        login = Login([host], port, [self._host_key], user, password="", key=Path(self._demo["key"]).read_text(),
-                      passphrase="", ssh_rsa=False)
+        login = Login(
+            [host],
+            port,
+            [self._host_key],
+            user,
+            password="",
+            key=Path(self._demo["key"]).read_text(),
+            passphrase="",
+            ssh_rsa=False,
+        )
 
         async def session() -> None:
             async with await log_in(login) as connection, connection.start_sftp_client() as sftp:
@@ -80,8 +88,9 @@ class Clients:
         if receipt.disposition != "processed":
             raise RaftmftError(f"the AS2 receipt says {receipt.disposition}")
 
-    def _request(self, method: str, path: str, body: bytes | None,
-                 headers: dict[str, str]) -> tuple[dict[str, str], bytes]:
+    def _request(
+        self, method: str, path: str, body: bytes | None, headers: dict[str, str]
+    ) -> tuple[dict[str, str], bytes]:
         address = self._node["https"].removeprefix("https://")
         with closing(http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=self._tls)) as connection:
             connection.request(method, path, body, headers)

@@ -9,8 +9,17 @@ from raftmft.node.config.yaml_file import read_document
 
 FILE = Path(__file__).with_name("site.yaml")
 # These name what is local, so that an addition to the file cannot make a test cluster contact another host.
-LOCAL_SECTIONS = {"options", "folders", "groups", "users", "as2_identities", "as2_partners", "rules", "expectations",
-                  "retention"}
+LOCAL_SECTIONS = {
+    "options",
+    "folders",
+    "groups",
+    "users",
+    "as2_identities",
+    "as2_partners",
+    "rules",
+    "expectations",
+    "retention",
+}
 LOCAL_ACTIONS = {"copy", "move", "rename", "delete", "zip", "unzip", "convert"}
 
 

@@ -41,20 +41,30 @@ class ExampleSite:
 
     def steps(self) -> list[Callable[[], None]]:
         """Returns the steps of the setup. Each can be repeated if it was interrupted."""
-        return [self._add_administrators, self._configure, self._transfer_files, self._send_as2_order,
-                self._miss_a_deadline, self._back_up]
+        return [
+            self._add_administrators,
+            self._configure,
+            self._transfer_files,
+            self._send_as2_order,
+            self._miss_a_deadline,
+            self._back_up,
+        ]
 
     def hints(self) -> list[str]:
         """Returns the lines that describe the site. The last has a new invitation, until one has been accepted."""
         panel = self._about["nodes"][0]["admin"]
-        if any(admin["name"] == ADMIN and admin["enabled"] and admin["signs_in_by"] in ("nothing", "invitation")
-               for admin in self._api.get("/api/v1/admins")["admins"]):
+        if any(
+            admin["name"] == ADMIN and admin["enabled"] and admin["signs_in_by"] in ("nothing", "invitation")
+            for admin in self._api.get("/api/v1/admins")["admins"]
+        ):
             panel = self._api.call("POST", f"/api/v1/admins/{ADMIN}/invitation", {})["link"]
-        return [f"example site: {FILE.resolve()}",
-                f"  left out, because they need other servers: {'; '.join(self._omitted)}",
-                "  the refused upload, the refused login and the missing bank statement are part of the example",
-                f"  users with the password of demo: {', '.join(PASSWORD_USERS)}; with its key: supplier",
-                f"open the control panel as {ADMIN} (you need an authenticator app): {panel}"]
+        return [
+            f"example site: {FILE.resolve()}",
+            f"  left out, because they need other servers: {'; '.join(self._omitted)}",
+            "  the refused upload, the refused login and the missing bank statement are part of the example",
+            f"  users with the password of demo: {', '.join(PASSWORD_USERS)}; with its key: supplier",
+            f"open the control panel as {ADMIN} (you need an authenticator app): {panel}",
+        ]
 
     def _add_administrators(self) -> None:
         for name, role in ((ADMIN, "admin"), ("helpdesk", "manager")):
@@ -109,8 +119,17 @@ class ExampleSite:
         while deadline <= datetime.now(UTC) and not self._misses():
             lead *= 2
             deadline = (datetime.now(UTC) + lead).replace(microsecond=0)
-            self._apply({"expectations": {MISSED: {"folder": expectation["folder"], "names": expectation["names"],
-                                                   "schedule": f"{deadline:%S %M %H} * * *"}}})
+            self._apply(
+                {
+                    "expectations": {
+                        MISSED: {
+                            "folder": expectation["folder"],
+                            "names": expectation["names"],
+                            "schedule": f"{deadline:%S %M %H} * * *",
+                        }
+                    }
+                }
+            )
         self._wait(self._misses)
         self._apply({"expectations": {MISSED: expectation}})
 
@@ -118,8 +137,11 @@ class ExampleSite:
         """The target has no schedule, because its backups would be overdue whenever the cluster is restarted."""
         (directory := self._folder / "backup").mkdir(exist_ok=True)
         with suppress(Conflict):
-            self._api.call("POST", "/api/v1/backup-targets",
-                           {"name": "local", "location": str(directory), "passphrase": self._password})
+            self._api.call(
+                "POST",
+                "/api/v1/backup-targets",
+                {"name": "local", "location": str(directory), "passphrase": self._password},
+            )
         self._api.call("POST", "/api/v1/backup-targets/local/run", {})
 
     def _misses(self) -> Any:

@@ -46,8 +46,8 @@ class Catalog:
     def names(self, kind: str) -> list[str]:
         """Returns the sorted names of all objects of a kind."""
         if kind == USER:
-            return [name for name, in self._state.db.execute("SELECT name FROM users ORDER BY name")]
-        return [name for name, in self.rows("SELECT name FROM terms WHERE kind = ? ORDER BY name", kind)]
+            return [name for (name,) in self._state.db.execute("SELECT name FROM users ORDER BY name")]
+        return [name for (name,) in self.rows("SELECT name FROM terms WHERE kind = ? ORDER BY name", kind)]
 
     def has(self, kind: str, name: str) -> bool:
         """Returns whether an object of this kind and name exists."""
@@ -86,9 +86,16 @@ class Catalog:
         """Returns the first users who have this address, in any letter case. Several can share one."""
         if self.level < RELEASE_0_4 or not is_address(address):
             return []
-        return [name for name, in self.rows(
-            "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
-            "+kind = ? ORDER BY name LIMIT ?", lowered(address), USER, limit)]
+        return [
+            name
+            for (name,) in self.rows(
+                "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
+                "+kind = ? ORDER BY name LIMIT ?",
+                lowered(address),
+                USER,
+                limit,
+            )
+        ]
 
     def user_for_sign_in(self, text: str, *, by_email: bool = True) -> str | None:
         """Returns the user whom a name or address means on the web, or None if there is none or it is ambiguous.
@@ -100,17 +107,26 @@ class Catalog:
             return text
         if self.level < RELEASE_0_4 or not (address := folded_address(text)):
             return None
-        names = [name for name, in self.rows(
-            "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) IN (?, ?) LIMIT 2",
-            address, text.lower())]
+        names = [
+            name
+            for (name,) in self.rows(
+                "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) IN (?, ?) LIMIT 2",
+                address,
+                text.lower(),
+            )
+        ]
         if by_email and not names:
             names = self.users_with_email(address, 2)
         return names[0] if len(names) == 1 else None
 
     def grants(self, kind: str, name: str) -> list[Fields]:
         """Returns the grants of a group, or those given directly to a user."""
-        rows = self.rows(f"SELECT {', '.join(GRANT)}, {self.subdirectory_column} FROM grants WHERE kind = ? AND "
-                         "name = ? ORDER BY at, path", kind, name)
+        rows = self.rows(
+            f"SELECT {', '.join(GRANT)}, {self.subdirectory_column} FROM grants WHERE kind = ? AND "
+            "name = ? ORDER BY at, path",
+            kind,
+            name,
+        )
         return [_grant(GRANT, row) for row in rows]
 
     def grants_of(self, folder: str) -> list[Fields]:
@@ -120,28 +136,34 @@ class Catalog:
     def each_grant_of(self, folder: str) -> Iterator[Fields]:
         """Like `grants_of`, but the caller may pause between the grants."""
         key = "kind, name, at, path"
-        rows = paged(self.rows, f"SELECT {key}, rights, {self.subdirectory_column} FROM grants WHERE "
-                                f"({key}) > (?,?,?,?) AND folder = ? ORDER BY {key}", folder, after=("",) * 4)
+        rows = paged(
+            self.rows,
+            f"SELECT {key}, rights, {self.subdirectory_column} FROM grants WHERE "
+            f"({key}) > (?,?,?,?) AND folder = ? ORDER BY {key}",
+            folder,
+            after=("",) * 4,
+        )
         return (_grant(("kind", "name", *GRANT[1:]), row) for row in rows)
 
     def groups_of(self, user: str) -> list[str]:
         """Returns the sorted names of the user's groups."""
-        return [name for name, in self.rows("SELECT of_group FROM memberships WHERE user = ? ORDER BY 1", user)]
+        return [name for (name,) in self.rows("SELECT of_group FROM memberships WHERE user = ? ORDER BY 1", user)]
 
     def members(self, group: str) -> list[str]:
         """Returns the sorted names of the users in a group."""
-        return [name for name, in self.rows("SELECT user FROM memberships WHERE of_group = ? ORDER BY 1", group)]
+        return [name for (name,) in self.rows("SELECT user FROM memberships WHERE of_group = ? ORDER BY 1", group)]
 
     def each_member(self, group: str) -> Iterator[str]:
         """Like `members`, but the caller may pause between the names."""
         query = "SELECT user FROM memberships WHERE user > ? AND of_group = ? ORDER BY user"
-        return (name for name, in paged(self.rows, query, group))
+        return (name for (name,) in paged(self.rows, query, group))
 
     def stored(self, kind: str, name: str) -> tuple[int, int]:
         """Returns (files, bytes) for a user's home or a folder. The bytes include partial uploads."""
         files, size = self._state.db.execute(
             f"SELECT files, file_bytes + partial_bytes FROM {'users' if kind == USER else 'folders'} WHERE name = ?",
-            (name,)).fetchone()
+            (name,),
+        ).fetchone()
         return files, size
 
     def partial_bytes(self, kind: str, name: str) -> int:
@@ -158,8 +180,9 @@ class Catalog:
         return self._total("files"), self._total("file_bytes")
 
     def _total(self, column: str) -> int:
-        tables = ["clock"] if self.level >= RELEASE_0_4 else ["users",
-                                                                 "folders"] if self.level >= SHARING else ["users"]
+        tables = (
+            ["clock"] if self.level >= RELEASE_0_4 else ["users", "folders"] if self.level >= SHARING else ["users"]
+        )
         return sum(self._state.db.execute(f"SELECT sum({column}) FROM {table}").fetchone()[0] or 0 for table in tables)
 
 

@@ -9,13 +9,17 @@ from raftmft.core.command import Path
 
 USER_PLACEHOLDER = "{user}"
 _OF_MEMBERS = f"kind = 'group' AND name = of_group AND instr(subdirectory, '{USER_PLACEHOLDER}')"
-GRANTS_QUERY = ("SELECT at, path, subdirectory, CASE kind WHEN 'user' THEN name END FROM grants WHERE folder = ?1 "
-                "UNION ALL SELECT at, path, subdirectory, user FROM grants CROSS JOIN memberships "
-                f"WHERE folder = ?1 AND {_OF_MEMBERS}")
+GRANTS_QUERY = (
+    "SELECT at, path, subdirectory, CASE kind WHEN 'user' THEN name END FROM grants WHERE folder = ?1 "
+    "UNION ALL SELECT at, path, subdirectory, user FROM grants CROSS JOIN memberships "
+    f"WHERE folder = ?1 AND {_OF_MEMBERS}"
+)
 """Selects the rows for a Division, given the folder's name. Requires feature level 7."""
-USER_QUERY = ("SELECT at, path, subdirectory, name FROM grants WHERE +folder = ?1 AND kind = 'user' AND name = ?2 "
-              "UNION ALL SELECT at, path, subdirectory, user FROM memberships CROSS JOIN grants "
-              f"WHERE +folder = ?1 AND user = ?2 AND {_OF_MEMBERS}")
+USER_QUERY = (
+    "SELECT at, path, subdirectory, name FROM grants WHERE +folder = ?1 AND kind = 'user' AND name = ?2 "
+    "UNION ALL SELECT at, path, subdirectory, user FROM memberships CROSS JOIN grants "
+    f"WHERE +folder = ?1 AND user = ?2 AND {_OF_MEMBERS}"
+)
 """Selects those of the rows that belong to one user."""
 Row = tuple[str, str, str, str | None]
 

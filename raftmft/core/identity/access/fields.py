@@ -138,16 +138,26 @@ def _check_fingerprints(text: str) -> None:
 def _check_certificate_ids(text: str) -> None:
     for fingerprint, expires in map(parts_of_id, text.split(",")):
         if not expires or not re.fullmatch("SHA256:[0-9a-f]{64}", fingerprint):
-            raise Refuse(Code.INVALID, f"{ACCEPTED_CERTIFICATES} must be ids like SHA256:HEX@2027-03-01T18:00:00Z, "
-                                       "separated by commas; see raftmft ftp client-cert accept")
+            raise Refuse(
+                Code.INVALID,
+                f"{ACCEPTED_CERTIFICATES} must be ids like SHA256:HEX@2027-03-01T18:00:00Z, "
+                "separated by commas; see raftmft ftp client-cert accept",
+            )
         moment_ms(expires)
 
 
 def _check_start_directory(text: str) -> None:
-    if (not text.startswith("/") or text.count("/") > MAX_GRANT_DEPTH or ".." in text.split("/")
-            or re.search(r"[{}\x00-\x1f]", text.replace(USER_PLACEHOLDER, ""))):
-        raise Refuse(Code.INVALID, f"{START_DIRECTORY} must be a path like /in or /home/{USER_PLACEHOLDER}, with at "
-                                   f"most {MAX_GRANT_DEPTH} names and without '..' or other placeholders")
+    if (
+        not text.startswith("/")
+        or text.count("/") > MAX_GRANT_DEPTH
+        or ".." in text.split("/")
+        or re.search(r"[{}\x00-\x1f]", text.replace(USER_PLACEHOLDER, ""))
+    ):
+        raise Refuse(
+            Code.INVALID,
+            f"{START_DIRECTORY} must be a path like /in or /home/{USER_PLACEHOLDER}, with at "
+            f"most {MAX_GRANT_DEPTH} names and without '..' or other placeholders",
+        )
     path_of(text)
 
 
@@ -165,15 +175,22 @@ def _check_grants(grants: list[Fields]) -> None:
         check_path(path_of(grant["at"]) + path_of(grant["path"]))
         rights_of(grant["rights"])
         if (other := folders.setdefault(grant["at"], grant["folder"])) != grant["folder"]:
-            raise Refuse(Code.CONFLICT, f"the folder {clipped(other, 64)} stands at {clipped(grant['at'])} already; "
-                                        "revoke it, or choose another place")
+            raise Refuse(
+                Code.CONFLICT,
+                f"the folder {clipped(other, 64)} stands at {clipped(grant['at'])} already; "
+                "revoke it, or choose another place",
+            )
         subdirectory = grant.get(SUBDIRECTORY, "/")
-        if SUBDIRECTORY in grant and (not path_of(subdirectory) or re.search(
-                "[{}]", subdirectory.replace(USER_PLACEHOLDER, ""))):
+        if SUBDIRECTORY in grant and (
+            not path_of(subdirectory) or re.search("[{}]", subdirectory.replace(USER_PLACEHOLDER, ""))
+        ):
             raise Refuse(Code.INVALID, "a subdirectory is a path like /partners/{user}, with no other placeholder")
         if subdirectories.setdefault(grant["at"], subdirectory) != subdirectory:
-            raise Refuse(Code.CONFLICT, f"the grants at {clipped(grant['at'])} have different subdirectories; give all "
-                                        "the same one, or revoke them first")
+            raise Refuse(
+                Code.CONFLICT,
+                f"the grants at {clipped(grant['at'])} have different subdirectories; give all "
+                "the same one, or revoke them first",
+            )
     if len({(grant["at"], grant["path"]) for grant in grants}) < len(grants):
         raise Refuse(Code.INVALID, "two grants are for the same path; make one of them")
 
@@ -203,33 +220,63 @@ TERMS = {
     "networks": Term(_PEOPLE, "", "the allowed client networks, like 192.0.2.0/24,!192.0.2.7", parse_sources),
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, WEB_ACCESS),
-    START_DIRECTORY: Term(_PEOPLE, "", "the directory in which sessions and relative paths start, like /home/{user}",
-                          _check_start_directory, RELEASE_0_5),
+    START_DIRECTORY: Term(
+        _PEOPLE,
+        "",
+        "the directory in which sessions and relative paths start, like /home/{user}",
+        _check_start_directory,
+        RELEASE_0_5,
+    ),
     "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, WEB_ACCESS),
-    LINK_PROTECTION: Term((GROUP,), "", "what each link of a member needs: password, code or password-or-code",
-                          _check_link_protection, RELEASE_0_4),
+    LINK_PROTECTION: Term(
+        (GROUP,),
+        "",
+        "what each link of a member needs: password, code or password-or-code",
+        _check_link_protection,
+        RELEASE_0_4,
+    ),
     TOTP_REQUIRED: Term((GROUP,), False, "whether each member needs a second factor", level=RELEASE_0_4),
-    TOTP_EXEMPT: Term(_PEOPLE, False, "whether no second factor is required; a group's exemption overrides only the "
-                                      "cluster's requirement", level=RELEASE_0_5),
-    TRASH: Term((GROUP,), 0, "seconds for which the members' homes keep deleted files by default", _check_trash,
-                RELEASE_0_5),
+    TOTP_EXEMPT: Term(
+        _PEOPLE,
+        False,
+        "whether no second factor is required; a group's exemption overrides only the cluster's requirement",
+        level=RELEASE_0_5,
+    ),
+    TRASH: Term(
+        (GROUP,), 0, "seconds for which the members' homes keep deleted files by default", _check_trash, RELEASE_0_5
+    ),
     SELF_SERVICE_OFF: Term(_PEOPLE, False, "whether only administrators can change the credentials", level=RELEASE_0_5),
-    KEEPS_MANAGERS: Term((GROUP,), False, "whether members keep the managers of their other groups, while this group "
-                                          "has no grants, links or managers", level=RELEASE_0_5),
-    CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
-                       _check_fingerprints, PULL_JOBS),
-    ACCEPTED_CERTIFICATES: Term((USER,), "", "the FTPS client certificates that are accepted without the clientAuth "
-                                             "usage, like SHA256:HEX@EXPIRY", _check_certificate_ids, RELEASE_0_5),
+    KEEPS_MANAGERS: Term(
+        (GROUP,),
+        False,
+        "whether members keep the managers of their other groups, while this group has no grants, links or managers",
+        level=RELEASE_0_5,
+    ),
+    CERTIFICATES: Term(
+        (USER,),
+        "",
+        "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
+        _check_fingerprints,
+        PULL_JOBS,
+    ),
+    ACCEPTED_CERTIFICATES: Term(
+        (USER,),
+        "",
+        "the FTPS client certificates that are accepted without the clientAuth usage, like SHA256:HEX@EXPIRY",
+        _check_certificate_ids,
+        RELEASE_0_5,
+    ),
     CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=PULL_JOBS),
-    UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify",
-                        level=RELEASE_0_4),
+    UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify", level=RELEASE_0_4),
     RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=RELEASE_0_4),
-    REUSE_EXEMPT: Term(_PEOPLE, False, "whether FTPS data connections never have to reuse the login's TLS session",
-                       level=RELEASE_0_5),
+    REUSE_EXEMPT: Term(
+        _PEOPLE, False, "whether FTPS data connections never have to reuse the login's TLS session", level=RELEASE_0_5
+    ),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
-DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
-                               for kind in SECTIONS}
+DEFAULTS: dict[str, Fields] = {
+    kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds} for kind in SECTIONS
+}
 
 
 def check(kind: str, fields: Fields, level: int | None = None) -> None:
@@ -259,8 +306,11 @@ def _is_known(kind: str, name: str, level: int | None) -> bool:
 def needs_level_7(fields: Fields) -> bool:
     """Returns whether the fields of a change use a feature that requires level 7."""
     grants = [fields, *fields.get("grants", ())]
-    return (bool(fields.get("max_directories")) or any(SUBDIRECTORY in grant for grant in grants)
-            or ("template" in fields and needs_level_7(fields["template"])))
+    return (
+        bool(fields.get("max_directories"))
+        or any(SUBDIRECTORY in grant for grant in grants)
+        or ("template" in fields and needs_level_7(fields["template"]))
+    )
 
 
 def encode(changes: Sequence[Change]) -> bytes:

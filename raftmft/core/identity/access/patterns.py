@@ -28,8 +28,12 @@ class _AnyOf:
 
     def matches(self, text: str) -> bool:
         """Returns whether any of the patterns matches."""
-        return (text in self._names or text.endswith(self._suffixes) or text.startswith(self._prefixes)
-                or any(fnmatchcase(text, one) for one in self.others))
+        return (
+            text in self._names
+            or text.endswith(self._suffixes)
+            or text.startswith(self._prefixes)
+            or any(fnmatchcase(text, one) for one in self.others)
+        )
 
 
 class Patterns:

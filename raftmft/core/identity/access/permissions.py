@@ -56,19 +56,30 @@ class Quota(NamedTuple):
         if more_files and 0 < self.max_files < self.files + more_files:
             if not self.is_detailed:
                 raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files is used up; remove something first")
-            raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files would be exceeded: {more_files} needed, "
-                                     f"{max(0, self.max_files - self.files)} free; remove files or have it raised")
+            raise Refuse(
+                Code.QUOTA,
+                f"the quota of {self.max_files} files would be exceeded: {more_files} needed, "
+                f"{max(0, self.max_files - self.files)} free; remove files or have it raised",
+            )
 
     def _shortage(self, needed: int, free: int, unfinished: int) -> str:
         if not self.is_detailed:
-            return (f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
-                    "unfinished uploads included); remove something first")
+            return (
+                f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
+                "unfinished uploads included); remove something first"
+            )
         held = f"; unfinished uploads hold {unfinished} bytes" if unfinished > 0 else ""
-        advice = ("ask for a larger quota" if needed > self.quota_bytes else
-                  "discard them or ask for a larger quota" if needed <= free + unfinished else
-                  "remove files or ask for a larger quota")
-        return (f"the quota of {self.quota_bytes} bytes would be exceeded: at least {needed} bytes are needed and "
-                f"{free} are free{held}; {advice}")
+        advice = (
+            "ask for a larger quota"
+            if needed > self.quota_bytes
+            else "discard them or ask for a larger quota"
+            if needed <= free + unfinished
+            else "remove files or ask for a larger quota"
+        )
+        return (
+            f"the quota of {self.quota_bytes} bytes would be exceeded: at least {needed} bytes are needed and "
+            f"{free} are free{held}; {advice}"
+        )
 
 
 _WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled AND NOT {IS_REVOKED},
@@ -123,5 +134,8 @@ def charge(state: State, tree: int, *, files: int = 0, file_bytes: int = 0, part
     """Adds to the usage of a home or folder; negative values release usage. Does nothing if the tree was removed."""
     if files or file_bytes or partial_bytes:
         table, key = ("users", "uid") if tree > 0 else ("folders", "id")
-        state.db.execute(f"UPDATE {table} SET files = files + ?, file_bytes = file_bytes + ?, "
-                         f"partial_bytes = partial_bytes + ? WHERE {key} = ?", (files, file_bytes, partial_bytes, tree))
+        state.db.execute(
+            f"UPDATE {table} SET files = files + ?, file_bytes = file_bytes + ?, "
+            f"partial_bytes = partial_bytes + ? WHERE {key} = ?",
+            (files, file_bytes, partial_bytes, tree),
+        )

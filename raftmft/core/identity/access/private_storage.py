@@ -53,8 +53,9 @@ class ViewWithStorage(View):
         """See View. Each sending has a rule of its own."""
         if not path[1:] or path[0] != STORAGE_NAME:
             return View.rule(self, path)
-        row = self._state.db.execute("SELECT kind, link FROM sendings WHERE id = ? AND uid = ? AND deleting = ''",
-                                     (sending_at(path), self.uid)).fetchone()
+        row = self._state.db.execute(
+            "SELECT kind, link FROM sendings WHERE id = ? AND uid = ? AND deleting = ''", (sending_at(path), self.uid)
+        ).fetchone()
         rights = SENT_RIGHTS
         if row is not None and row[0] == REQUEST:
             rights = REQUEST_RIGHTS

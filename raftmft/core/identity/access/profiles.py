@@ -118,7 +118,8 @@ class Profiles:
         """Returns whether any grant mounts a subdirectory."""
         if self._has_subdirectories is None:
             self._has_subdirectories = self.catalog.level >= SAFE_TRASH and bool(
-                self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1"))
+                self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1")
+            )
         return self._has_subdirectories
 
     def division(self, folder: str) -> Division:
@@ -149,8 +150,11 @@ class Profiles:
 
     def protocols(self, user: str) -> list[str]:
         """Returns the protocols that the user may log in with."""
-        return [protocol for protocol in PROTOCOLS
-                if level_of_protocols(protocol) <= self.catalog.level and self.allows_protocol(user, protocol)]
+        return [
+            protocol
+            for protocol in PROTOCOLS
+            if level_of_protocols(protocol) <= self.catalog.level and self.allows_protocol(user, protocol)
+        ]
 
     def allows_self_service(self, user: str) -> bool:
         """Returns False if the user or a group turns self-service off. The cluster's options apply in addition."""
@@ -194,13 +198,23 @@ class Profiles:
         if row is None:
             return None
         groups = {name: self.catalog.terms(GROUP, name) for name in self.catalog.groups_of(user)}
-        rules = [Rule(Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
-                      path_of(at) + path_of(path), rights_of(rights), (name,) if kind == GROUP else ())
-                 for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
-                 for tree, folder, at, path, rights, subdirectory in self.catalog.rows(
-                     f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
-                     "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path", kind, name)]
+        rules = [
+            Rule(
+                Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
+                path_of(at) + path_of(path),
+                rights_of(rights),
+                (name,) if kind == GROUP else (),
+            )
+            for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
+            for tree, folder, at, path, rights, subdirectory in self.catalog.rows(
+                f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
+                "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path",
+                kind,
+                name,
+            )
+        ]
         has_storage = self.catalog.level >= RELEASE_0_5 and self.catalog.rows(
-            "SELECT 1 FROM sending_owners WHERE uid = ?", row[0])
+            "SELECT 1 FROM sending_owners WHERE uid = ?", row[0]
+        )
         view = ViewWithStorage(self._state, row[0], row[1], rules) if has_storage else View(row[0], row[1], rules)
         return Profile(view, self.catalog.terms(USER, user), groups)

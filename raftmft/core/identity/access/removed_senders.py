@@ -21,12 +21,15 @@ _ARE_NEEDED = "EXISTS (SELECT 1 FROM events WHERE state IN ('waiting', 'failed')
 def sender_of(profiles: Profiles, user: str, transfer: int) -> Profile | None:
     """Returns the profile of the user who had this name at the Raft index `transfer`, or None if it is unknown."""
     rows = profiles.catalog.level >= RELEASE_0_5 and profiles.catalog.rows(
-        "SELECT profile FROM removed_senders WHERE name = ? AND at >= ? ORDER BY at LIMIT 1", user, transfer)
+        "SELECT profile FROM removed_senders WHERE name = ? AND at >= ? ORDER BY at LIMIT 1", user, transfer
+    )
     if not rows:
         return profiles.get(user)
     uid, home, name_lists, max_upload_bytes, grants = json.loads(rows[0][0])
-    rules = [Rule(Mount(_path(at), tree, tree, folder, _path(below)), _path(path), rights)
-             for tree, folder, rights, at, below, path in grants]
+    rules = [
+        Rule(Mount(_path(at), tree, tree, folder, _path(below)), _path(path), rights)
+        for tree, folder, rights, at, below, path in grants
+    ]
     profile = Profile(View(uid, home, rules), {"max_upload_bytes": max_upload_bytes}, {})
     profile.name_lists, profile.is_removed = name_lists, True
     return profile
@@ -38,18 +41,27 @@ def remember(state: State, profiles: Profiles, user: str) -> None:
         return
     profiles.forget(user)  # this entry may have changed the user's groups
     profile = profiles.of(user)
-    grants = [(mount.tree, mount.folder, rights, *map(path_text, (mount.at, mount.below, path)))
-              for mount, path, rights, _ in profile.view.rules.values() if mount.folder]
+    grants = [
+        (mount.tree, mount.folder, rights, *map(path_text, (mount.at, mount.below, path)))
+        for mount, path, rights, _ in profile.view.rules.values()
+        if mount.folder
+    ]
     stored = json.dumps([profile.view.uid, profile.view.home, profile.name_lists, profile.max_upload_bytes, grants])
-    state.db.execute(f"INSERT OR IGNORE INTO removed_senders SELECT ?, ?, ? WHERE {_ARE_NEEDED}",
-                     (user, state.index, stored))
+    state.db.execute(
+        f"INSERT OR IGNORE INTO removed_senders SELECT ?, ?, ? WHERE {_ARE_NEEDED}", (user, state.index, stored)
+    )
 
 
 def sweep(state: State) -> bool:
     """Deletes rows that nothing needs. Returns True if there may be more."""
-    return SWEPT_AT_ONCE == state.db.execute(
-        "DELETE FROM removed_senders WHERE (name, at) IN (SELECT name, at FROM removed_senders "
-        f"WHERE NOT {_ARE_NEEDED} ORDER BY name, at LIMIT ?)", (SWEPT_AT_ONCE,)).rowcount
+    return (
+        SWEPT_AT_ONCE
+        == state.db.execute(
+            "DELETE FROM removed_senders WHERE (name, at) IN (SELECT name, at FROM removed_senders "
+            f"WHERE NOT {_ARE_NEEDED} ORDER BY name, at LIMIT ?)",
+            (SWEPT_AT_ONCE,),
+        ).rowcount
+    )
 
 
 def _path(text: str) -> Path:

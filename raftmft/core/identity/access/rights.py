@@ -8,8 +8,16 @@ from raftmft.text.display import clipped
 
 LIST, READ, WRITE, OVERWRITE, RENAME, DELETE, MKDIR, ATTRIBUTES = (1 << bit for bit in range(8))
 ALL, MAKING = 0xFF, WRITE | MKDIR
-WORDS = {"list": LIST, "read": READ, "write": WRITE, "overwrite": OVERWRITE, "rename": RENAME, "delete": DELETE,
-         "mkdir": MKDIR, "attributes": ATTRIBUTES}
+WORDS = {
+    "list": LIST,
+    "read": READ,
+    "write": WRITE,
+    "overwrite": OVERWRITE,
+    "rename": RENAME,
+    "delete": DELETE,
+    "mkdir": MKDIR,
+    "attributes": ATTRIBUTES,
+}
 SETS = {"all": ALL, "none": 0, "read-only": LIST | READ, "drop-box": MAKING, "pick-up": LIST | READ | DELETE}
 _KNOWN = WORDS | SETS
 

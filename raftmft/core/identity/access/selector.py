@@ -46,14 +46,18 @@ class Selector:
     Patterns ignore the case of A to Z. With `match_case`, exclusions are compared byte by byte instead.
     """
 
-    def __init__(self, directory: Path = (), names: str = "", exclude: Iterable[str] = (), *,
-                 match_case: bool = False) -> None:
+    def __init__(
+        self, directory: Path = (), names: str = "", exclude: Iterable[str] = (), *, match_case: bool = False
+    ) -> None:
         self.directory, self._match_case = directory, match_case
         self._names = compiled(names) if names else None
         patterns = [self._text(one.encode("utf-8", "surrogateescape")).rstrip("/") for one in exclude]
         if not match_case:  # as in other tools, "**/" also stands for no directory
-            patterns += [f"/{one}".replace("/**/", "/", count) for one in patterns
-                         for count in (1, -1)[:f"/{one}".count("/**/")]]
+            patterns += [
+                f"/{one}".replace("/**/", "/", count)
+                for one in patterns
+                for count in (1, -1)[: f"/{one}".count("/**/")]
+            ]
         self._excluded_names = [one for one in patterns if "/" not in one]
         self._excluded_paths = [one.lstrip("/") for one in patterns if "/" in one]
 
@@ -74,8 +78,9 @@ class Selector:
         if not below or not (self._excluded_names or self._excluded_paths):
             return False
         path = self._text(b"/".join(below))
-        return (any(fnmatchcase(name, one) for name in set(path.split("/")) for one in self._excluded_names)
-                or any(fnmatchcase(f"{path}/", f"{one}/*") for one in self._excluded_paths))
+        return any(fnmatchcase(name, one) for name in set(path.split("/")) for one in self._excluded_names) or any(
+            fnmatchcase(f"{path}/", f"{one}/*") for one in self._excluded_paths
+        )
 
     def excludes_paths_below(self, below: Path) -> bool:
         """Returns whether an exclusion with a slash may match something in a directory."""
@@ -91,8 +96,9 @@ class Selector:
         """Like `excludes`, for a walk that has already checked the directories above the entry."""
         name = self._text(below[-1])
         path = self._text(b"/".join(below)) if self._excluded_paths else ""
-        return (any(fnmatchcase(name, one) for one in self._excluded_names)
-                or any(fnmatchcase(path, one) for one in self._excluded_paths))
+        return any(fnmatchcase(name, one) for one in self._excluded_names) or any(
+            fnmatchcase(path, one) for one in self._excluded_paths
+        )
 
     def _text(self, name: bytes) -> str:
         return name.decode("latin-1") if self._match_case else name.lower().decode("utf-8", "surrogateescape")

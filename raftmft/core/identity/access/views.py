@@ -31,7 +31,7 @@ class Mount(NamedTuple):
 
     def in_tree(self, path: Path) -> Path:
         """Converts a path of the view, at or below `at`, to a path in the tree."""
-        return self.below + path[len(self.at):]
+        return self.below + path[len(self.at) :]
 
 
 class Rule(NamedTuple):
@@ -84,11 +84,17 @@ class View:
     def paths(self, root: int, names: Path) -> list[Path]:
         """Returns all paths in the view at which the user sees the entry `names` of the tree with this root."""
         top, first = self.mounts[()], names[:1]
-        if top.root == root and self._is_top_unique and not (
-                top.below or first in self.mounts or first in self.above_mounts):
+        if (
+            top.root == root
+            and self._is_top_unique
+            and not (top.below or first in self.mounts or first in self.above_mounts)
+        ):
             return [names]  # the usual case: the whole tree is mounted once, and no other mount covers the entry
-        paths = [(mount, at + names[len(mount.below):]) for at, mount in self.mounts.items()
-                 if mount.root == root and names[: len(mount.below)] == mount.below]
+        paths = [
+            (mount, at + names[len(mount.below) :])
+            for at, mount in self.mounts.items()
+            if mount.root == root and names[: len(mount.below)] == mount.below
+        ]
         return sorted(path for mount, path in paths if self.rule(path).mount == mount)
 
     def label(self, path: Path) -> str | None:
@@ -103,5 +109,6 @@ class View:
         if self.mounts[at] == rule.mount:
             first = self.rules.setdefault(rule.path, rule)
             if first.groups and first is not rule:
-                self.rules[rule.path] = Rule(rule.mount, rule.path, first.rights | rule.rights,
-                                             first.groups + rule.groups)
+                self.rules[rule.path] = Rule(
+                    rule.mount, rule.path, first.rights | rule.rights, first.groups + rule.groups
+                )

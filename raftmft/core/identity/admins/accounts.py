@@ -69,8 +69,13 @@ class Admins:
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
         self.handlers: Handlers = {
-            c.AdminAdd: self.add, c.AdminSet: self.set, c.AdminRemove: self._remove, c.AdminInvite: self._invite,
-            c.AdminDid: self._did, c.ProviderSet: self._set_provider}
+            c.AdminAdd: self.add,
+            c.AdminSet: self.set,
+            c.AdminRemove: self._remove,
+            c.AdminInvite: self._invite,
+            c.AdminDid: self._did,
+            c.ProviderSet: self._set_provider,
+        }
 
     def list(self) -> Rows:
         """Returns all accounts, ordered by name."""
@@ -97,8 +102,10 @@ class Admins:
     def _rows(self, clause: str, *values: str) -> Rows:
         if self._settings.level < ADMIN_PANEL:
             return []
-        return [AdminRow(*row) for row in self._state.db.execute(
-            f"SELECT {', '.join(AdminRow._fields)} FROM admins {clause}", values)]
+        return [
+            AdminRow(*row)
+            for row in self._state.db.execute(f"SELECT {', '.join(AdminRow._fields)} FROM admins {clause}", values)
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: c.AdminAdd, subject: str = "") -> dict[str, Any]:
@@ -111,8 +118,10 @@ class Admins:
             raise Refuse(Code.EXISTS, f"there is an administrator {name} already; see raftmft admin list")
         if db.execute("SELECT count(*) FROM admins").fetchone()[0] >= MAX_ADMINS:
             raise Refuse(Code.LIMIT, f"there are {MAX_ADMINS} administrators already; remove some")
-        db.execute("INSERT INTO admins (name, role, credential, subject) VALUES (?,?,?,?)",
-                   (name, command.role, self._state.index, subject))
+        db.execute(
+            "INSERT INTO admins (name, role, credential, subject) VALUES (?,?,?,?)",
+            (name, command.role, self._state.index, subject),
+        )
         self._audit.admin(f"admin add {name} {command.role}", actor=command.actor)
         return {}
 
@@ -150,7 +159,9 @@ class Admins:
         until_ms = self._state.stamp_ms + command.ttl_ms
         self._state.db.execute(
             "UPDATE admins SET password_hash = '', sealed = x'', step = 0, busy_ms = 0, invitation = ?, "
-            "invited_until_ms = ? WHERE name = ?", (command.invitation, until_ms, row.name))
+            "invited_until_ms = ? WHERE name = ?",
+            (command.invitation, until_ms, row.name),
+        )
         self._audit.admin(f"admin {'reset' if command.resets else 'invite'} {row.name}", actor=command.actor)
         return {"until_ms": until_ms}
 
@@ -165,9 +176,18 @@ class Admins:
         for _, role in command.grants:
             check_role(role, self._settings.level)
         if command.issuer:
-            db.execute("INSERT INTO provider VALUES (?,?,?,?,?,?,?)", (
-                self._state.index, command.issuer, command.client_id, command.sealed_secret, command.scope,
-                command.claim, json.dumps(command.grants)))
+            db.execute(
+                "INSERT INTO provider VALUES (?,?,?,?,?,?,?)",
+                (
+                    self._state.index,
+                    command.issuer,
+                    command.client_id,
+                    command.sealed_secret,
+                    command.scope,
+                    command.claim,
+                    json.dumps(command.grants),
+                ),
+            )
         what = " ".join(["set", command.issuer, *map("=".join, command.grants)]) if command.issuer else "remove"
         if command.issuer and self._settings.level >= SAFE_TRASH:
             what += f"; client_id={command.client_id}; scope={command.scope}; claim={command.claim}"
@@ -177,12 +197,17 @@ class Admins:
     def _known(self, name: str) -> AdminRow:
         row = self.get(name)
         if row is None:
-            raise Refuse(Code.NOT_FOUND, f"there is no administrator {clipped(name, 64)}; see raftmft admin list, or "
-                                         "make one by raftmft admin add")
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"there is no administrator {clipped(name, 64)}; see raftmft admin list, or "
+                "make one by raftmft admin add",
+            )
         return row
 
     def _revoke_access(self, name: str) -> None:
         """Ends the account's sign-ins, including those in progress, and cancels its invitation."""
         self._state.db.execute("DELETE FROM sign_ins WHERE name = ?", (name,))
-        self._state.db.execute("UPDATE admins SET credential = ?, invitation = NULL, invited_until_ms = 0 "
-                               "WHERE name = ?", (self._state.index, name))
+        self._state.db.execute(
+            "UPDATE admins SET credential = ?, invitation = NULL, invited_until_ms = 0 WHERE name = ?",
+            (self._state.index, name),
+        )

@@ -39,15 +39,22 @@ class SignIns:
     def __init__(self, state: State, settings: Settings, options: Options, admins: Admins, audit: AuditWriter) -> None:
         self._state, self._settings, self._options, self._admins, self._audit = state, settings, options, admins, audit
         self.handlers: Handlers = {
-            c.AdminTry: self._try, c.AdminSignIn: self._sign_in, c.AdminVouched: self._vouched,
-            c.AdminStay: self._stay, c.AdminSignOut: self._sign_out}
+            c.AdminTry: self._try,
+            c.AdminSignIn: self._sign_in,
+            c.AdminVouched: self._vouched,
+            c.AdminStay: self._stay,
+            c.AdminSignOut: self._sign_out,
+        }
 
     def find(self, ticket: str, now_ms: int) -> SignIn | None:
         """Returns the sign-in with this ticket, or None if it does not exist or has expired by `now_ms`."""
         if self._settings.level < ADMIN_PANEL:
             return None
-        row = self._state.db.execute("SELECT name, role, used_ms, until_ms FROM sign_ins JOIN admins USING (name) "
-                                     "WHERE ticket = ? AND until_ms > ?", (ticket, now_ms)).fetchone()
+        row = self._state.db.execute(
+            "SELECT name, role, used_ms, until_ms FROM sign_ins JOIN admins USING (name) "
+            "WHERE ticket = ? AND until_ms > ?",
+            (ticket, now_ms),
+        ).fetchone()
         return None if row is None else SignIn(*row)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -67,9 +74,12 @@ class SignIns:
                 raise Refuse(Code.PERMISSION, "the invitation has ended; ask for another (raftmft admin invite)")
             state.db.execute(
                 "UPDATE admins SET password_hash = ?, sealed = ?, credential = ?, invitation = NULL, "
-                "invited_until_ms = 0 WHERE name = ?", (command.password_hash, command.sealed, state.index, row.name))
-        state.db.execute("UPDATE admins SET step = ?, busy_ms = busy_ms - ? WHERE name = ?",
-                         (command.step, TRY_EVERY_MS, row.name))
+                "invited_until_ms = 0 WHERE name = ?",
+                (command.password_hash, command.sealed, state.index, row.name),
+            )
+        state.db.execute(
+            "UPDATE admins SET step = ?, busy_ms = busy_ms - ? WHERE name = ?", (command.step, TRY_EVERY_MS, row.name)
+        )
         return self._begin(row.name, command, "password+totp" if row.password_hash else "invitation")
 
     def _vouched(self, command: c.AdminVouched) -> dict[str, Any]:
@@ -88,8 +98,10 @@ class SignIns:
 
     def _stay(self, command: c.AdminStay) -> dict[str, Any]:
         now = self._state.stamp_ms
-        self._state.db.execute("UPDATE sign_ins SET used_ms = ?, until_ms = min(?, since_ms + ?) WHERE ticket = ? AND "
-                               "until_ms > ?", (now, self._idle_end_ms(), LONGEST_MS, command.ticket, now))
+        self._state.db.execute(
+            "UPDATE sign_ins SET used_ms = ?, until_ms = min(?, since_ms + ?) WHERE ticket = ? AND until_ms > ?",
+            (now, self._idle_end_ms(), LONGEST_MS, command.ticket, now),
+        )
         return {}
 
     def _sign_out(self, command: c.AdminSignOut) -> dict[str, Any]:
@@ -106,10 +118,14 @@ class SignIns:
 
     def _begin(self, name: str, command: c.AdminSignIn | c.AdminVouched, how: str) -> dict[str, Any]:
         db, now = self._state.db, self._state.stamp_ms
-        db.execute("DELETE FROM sign_ins WHERE until_ms <= ? OR ticket IN (SELECT ticket FROM sign_ins WHERE name = ? "
-                   "ORDER BY since_ms DESC, ticket LIMIT -1 OFFSET ?)", (now, name, MAX_SIGN_INS - 1))
-        db.execute("INSERT OR REPLACE INTO sign_ins VALUES (?,?,?,?,?)",
-                   (command.ticket, name, now, now, self._idle_end_ms()))
+        db.execute(
+            "DELETE FROM sign_ins WHERE until_ms <= ? OR ticket IN (SELECT ticket FROM sign_ins WHERE name = ? "
+            "ORDER BY since_ms DESC, ticket LIMIT -1 OFFSET ?)",
+            (now, name, MAX_SIGN_INS - 1),
+        )
+        db.execute(
+            "INSERT OR REPLACE INTO sign_ins VALUES (?,?,?,?,?)", (command.ticket, name, now, now, self._idle_end_ms())
+        )
         db.execute("UPDATE admins SET seen_ms = ? WHERE name = ?", (now, name))
         self._audit.record("admin", user=actor_of(name), target=f"sign-in by {how}", address=clipped(command.address))
         return {}

@@ -52,13 +52,16 @@ class AdminTokens:
 
     def list(self) -> Rows:
         """Returns all tokens, ordered by name."""
-        return [AdminTokenRow(*row) for row in self._state.db.execute(
-            "SELECT name, role, added_ms, added_by FROM admin_tokens ORDER BY name")]
+        return [
+            AdminTokenRow(*row)
+            for row in self._state.db.execute("SELECT name, role, added_ms, added_by FROM admin_tokens ORDER BY name")
+        ]
 
     def find(self, token_hash: str) -> AdminTokenRow | None:
         """Returns the token whose secret has this hex SHA-256, or None."""
-        row = self._state.db.execute("SELECT name, role, added_ms, added_by FROM admin_tokens WHERE token_hash = ?",
-                                     (token_hash,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT name, role, added_ms, added_by FROM admin_tokens WHERE token_hash = ?", (token_hash,)
+        ).fetchone()
         return None if row is None else AdminTokenRow(*row)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -70,13 +73,16 @@ class AdminTokens:
         check_role(command.role, self._settings.level)
         if len(command.token_hash) != 64 or not _HEX.issuperset(command.token_hash):
             raise Refuse(Code.INVALID, "a token's hash has 64 hex digits")
-        if db.execute("SELECT 1 FROM admin_tokens WHERE name = ? OR token_hash = ?",
-                      (name, command.token_hash)).fetchone():
+        if db.execute(
+            "SELECT 1 FROM admin_tokens WHERE name = ? OR token_hash = ?", (name, command.token_hash)
+        ).fetchone():
             raise Refuse(Code.EXISTS, f"the admin token {name} exists already; revoke it first or choose another name")
         if db.execute("SELECT count(*) FROM admin_tokens").fetchone()[0] >= MAX_ADMIN_TOKENS:
             raise Refuse(Code.LIMIT, f"there are {MAX_ADMIN_TOKENS} admin tokens already; revoke some")
-        db.execute("INSERT INTO admin_tokens VALUES (?,?,?,?,?)",
-                   (name, command.token_hash, command.role, self._state.now_ms, clipped(command.actor)))
+        db.execute(
+            "INSERT INTO admin_tokens VALUES (?,?,?,?,?)",
+            (name, command.token_hash, command.role, self._state.now_ms, clipped(command.actor)),
+        )
         self._audit.admin(f"admin-token create {name} {command.role}", actor=command.actor)
         return {}
 
@@ -84,7 +90,8 @@ class AdminTokens:
         """Revokes a token, effective with this entry."""
         done = self._state.db.execute("DELETE FROM admin_tokens WHERE name = ?", (command.name,))
         if not done.rowcount:
-            raise Refuse(Code.NOT_FOUND, f"there is no admin token {clipped(command.name, 64)}; "
-                                         "see raftmft admin-token list")
+            raise Refuse(
+                Code.NOT_FOUND, f"there is no admin token {clipped(command.name, 64)}; see raftmft admin-token list"
+            )
         self._audit.admin(f"admin-token revoke {command.name}", actor=command.actor)
         return {}

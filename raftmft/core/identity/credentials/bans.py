@@ -168,12 +168,15 @@ class Bans:
         if is_new and self._rows("SELECT count(*) FROM bans")[0][0] >= self.limit:
             raise Refuse(Code.LIMIT, f"there are {self.limit} bans already; remove some, or ban whole networks")
         reason = clipped(command.reason, MAX_REASON_CHARS)
-        state.db.execute("INSERT OR REPLACE INTO bans VALUES (?,?,?,?,?)",
-                         (str(network), command.until_ms, reason, clipped(command.actor), state.access_ms))
+        state.db.execute(
+            "INSERT OR REPLACE INTO bans VALUES (?,?,?,?,?)",
+            (str(network), command.until_ms, reason, clipped(command.actor), state.access_ms),
+        )
         self.forget()
         until = f" until {datetime.fromtimestamp(command.until_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
-        self._audit.admin(f"ban add {network}{until if command.until_ms else ''}{': ' if reason else ''}{reason}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"ban add {network}{until if command.until_ms else ''}{': ' if reason else ''}{reason}", actor=command.actor
+        )
         return network
 
     def remove(self, command: BanRemove) -> dict[str, str]:
@@ -192,7 +195,9 @@ class Bans:
         """Deletes up to EXPIRE_AT_ONCE expired bans. Returns True if there may be more."""
         done = self._state.db.execute(
             "DELETE FROM bans WHERE network IN (SELECT network FROM bans WHERE until_ms > 0 AND until_ms <= ? "
-            "ORDER BY until_ms, network LIMIT ?)", (self._state.access_ms, EXPIRE_AT_ONCE)).rowcount
+            "ORDER BY until_ms, network LIMIT ?)",
+            (self._state.access_ms, EXPIRE_AT_ONCE),
+        ).rowcount
         if done:
             self.forget()
         return done == EXPIRE_AT_ONCE
@@ -200,10 +205,11 @@ class Bans:
     @cached_property
     def _prefix_lengths(self) -> list[int]:
         if self._settings.level < RELEASE_0_4:
-            return sorted(length for length, in self._rows(f"SELECT DISTINCT {BAN_PREFIX_LENGTH} FROM bans"))
+            return sorted(length for (length,) in self._rows(f"SELECT DISTINCT {BAN_PREFIX_LENGTH} FROM bans"))
         lengths = [-1]
-        while rows := self._rows(f"SELECT {BAN_PREFIX_LENGTH} FROM bans WHERE {BAN_PREFIX_LENGTH} > ? ORDER BY 1 "
-                                 "LIMIT 1", lengths[-1]):
+        while rows := self._rows(
+            f"SELECT {BAN_PREFIX_LENGTH} FROM bans WHERE {BAN_PREFIX_LENGTH} > ? ORDER BY 1 LIMIT 1", lengths[-1]
+        ):
             lengths += rows[0]
         return lengths[1:]
 

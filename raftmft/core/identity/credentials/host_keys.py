@@ -37,7 +37,10 @@ ED25519, ECDSA, RSA = "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa"
 TYPES = (ED25519, ECDSA, "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
 ALGORITHMS_KEY, MODERN, FIPS, COMPAT = "ssh.algorithms", "modern", "fips", "compat"
 SERVED: dict[str, tuple[str, ...]] = {
-    MODERN: TYPES, FIPS: tuple(kind for kind in TYPES if kind != ED25519), COMPAT: TYPES}
+    MODERN: TYPES,
+    FIPS: tuple(kind for kind in TYPES if kind != ED25519),
+    COMPAT: TYPES,
+}
 """The host key types for each value of `ssh.algorithms`. The algorithm lists are in protocols/ssh/options.py."""
 _NAMED_USERS = 3
 
@@ -62,8 +65,13 @@ class HostKey:
         return parse_key(self.line)[1]
 
 
-def after(keys: Sequence[HostKey], change: str, lines: Sequence[str], overlap_ms: int, now_ms: int,
-          ) -> tuple[HostKey, ...]:
+def after(
+    keys: Sequence[HostKey],
+    change: str,
+    lines: Sequence[str],
+    overlap_ms: int,
+    now_ms: int,
+) -> tuple[HostKey, ...]:
     """Returns the keys that result from a change. Raises Refuse if the change is not possible."""
     known = {key.line: key for key in keys}
     pending = [key.line for key in keys if key.state == NEXT]
@@ -73,15 +81,21 @@ def after(keys: Sequence[HostKey], change: str, lines: Sequence[str], overlap_ms
         return _with_current(keys, lines, now_ms)
     if change == ROTATE:
         if pending:
-            raise Refuse(Code.CONFLICT, "a rotation is under way: end it by raftmft hostkey rotate --now, or take its "
-                                        "keys back by raftmft hostkey remove")
+            raise Refuse(
+                Code.CONFLICT,
+                "a rotation is under way: end it by raftmft hostkey rotate --now, or take its "
+                "keys back by raftmft hostkey remove",
+            )
         if overlap_ms == 0:
             return _with_current(keys, lines, now_ms)
         return *keys, *(HostKey(line, NEXT, now_ms, now_ms + overlap_ms) for line in lines)
     if change == LEAD:
         if not pending:
-            raise Refuse(Code.NOT_FOUND, "no rotation of host keys is under way; raftmft hostkey rotate begins one, "
-                                         "with --overlap 0s one without a transition")
+            raise Refuse(
+                Code.NOT_FOUND,
+                "no rotation of host keys is under way; raftmft hostkey rotate begins one, "
+                "with --overlap 0s one without a transition",
+            )
         return _with_current(keys, pending, now_ms)
     if change != REMOVE or len(lines) != 1 or lines[0] not in known:
         raise Refuse(Code.NOT_FOUND, "there is no such host key; see raftmft hostkey list")
@@ -94,8 +108,16 @@ def _with_current(keys: Sequence[HostKey], lines: Sequence[str], now_ms: int) ->
     """Returns the keys with `lines` as current ones, each replacing the current key of its type."""
     new = [HostKey(line, CURRENT, now_ms) for line in lines]
     kinds = {key.kind for key in new}
-    return _pruned([*(HostKey(key.line, PREVIOUS, now_ms) if key.state == CURRENT and key.kind in kinds else key
-                      for key in keys if key.line not in lines), *new])
+    return _pruned(
+        [
+            *(
+                HostKey(key.line, PREVIOUS, now_ms) if key.state == CURRENT and key.kind in kinds else key
+                for key in keys
+                if key.line not in lines
+            ),
+            *new,
+        ]
+    )
 
 
 def _pruned(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
@@ -106,9 +128,12 @@ def _pruned(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
 def check_algorithms(keys: Sequence[HostKey], algorithms: str) -> None:
     """Raises Refuse(CONFLICT) if no current host key has a type that `algorithms` allows."""
     if not any(key.state == CURRENT and key.kind in SERVED[algorithms] for key in keys):
-        raise Refuse(Code.CONFLICT, f"with {ALGORITHMS_KEY} {algorithms} nobody could connect, since no host key of a "
-                                    f"type that it allows would be in use ({', '.join(SERVED[algorithms])}): make one "
-                                    "by raftmft hostkey add ecdsa, and give clients time to learn it")
+        raise Refuse(
+            Code.CONFLICT,
+            f"with {ALGORITHMS_KEY} {algorithms} nobody could connect, since no host key of a "
+            f"type that it allows would be in use ({', '.join(SERVED[algorithms])}): make one "
+            "by raftmft hostkey add ecdsa, and give clients time to learn it",
+        )
 
 
 def allows_user_key(algorithms: str, line: str) -> bool:
@@ -120,15 +145,22 @@ def check_users(state: State, algorithms: str) -> None:
     """Raises Refuse(CONFLICT) if `algorithms` would lock out users who can log in only with Ed25519 keys."""
     if ED25519 in SERVED[algorithms]:
         return
-    out = [name for name, in state.db.execute(
-        "SELECT name FROM users WHERE enabled AND password_hash IS NULL AND EXISTS (SELECT 1 FROM user_keys AS k "
-        "WHERE k.uid = users.uid) AND NOT EXISTS (SELECT 1 FROM user_keys AS k WHERE k.uid = users.uid AND "
-        "k.line NOT LIKE 'ssh-ed25519 %' AND k.line NOT LIKE 'sk-ssh-ed25519%') ORDER BY name")]
+    out = [
+        name
+        for (name,) in state.db.execute(
+            "SELECT name FROM users WHERE enabled AND password_hash IS NULL AND EXISTS (SELECT 1 FROM user_keys AS k "
+            "WHERE k.uid = users.uid) AND NOT EXISTS (SELECT 1 FROM user_keys AS k WHERE k.uid = users.uid AND "
+            "k.line NOT LIKE 'ssh-ed25519 %' AND k.line NOT LIKE 'sk-ssh-ed25519%') ORDER BY name"
+        )
+    ]
     if out:
         more = f" and {len(out) - _NAMED_USERS} more" if len(out) > _NAMED_USERS else ""
-        raise Refuse(Code.CONFLICT, f"{ALGORITHMS_KEY} {algorithms} would lock out who logs in by Ed25519 keys alone "
-                                    f"({', '.join(clipped(name, 64) for name in out[:_NAMED_USERS])}{more}): give them "
-                                    "an ECDSA or RSA key or a password first, or disable them")
+        raise Refuse(
+            Code.CONFLICT,
+            f"{ALGORITHMS_KEY} {algorithms} would lock out who logs in by Ed25519 keys alone "
+            f"({', '.join(clipped(name, 64) for name in out[:_NAMED_USERS])}{more}): give them "
+            "an ECDSA or RSA key or a password first, or disable them",
+        )
 
 
 class HostKeys:
@@ -159,17 +191,21 @@ class HostKeys:
         keys = after(before, command.change, command.lines, command.overlap_ms, self._state.now_ms)
         check_algorithms(keys, self._algorithms())
         self._state.db.execute("DELETE FROM host_keys")
-        self._state.db.executemany("INSERT INTO host_keys VALUES (?,?,?,?)", (
-            (key.line, key.state, key.since_ms, key.due_ms) for key in keys))
+        self._state.db.executemany(
+            "INSERT INTO host_keys VALUES (?,?,?,?)", ((key.line, key.state, key.since_ms, key.due_ms) for key in keys)
+        )
         settings.put("sealed_host_key", command.sealed_host_key)
         settings.host_keys_changed()
         changed = command.lines or [key.line for key in before if key.state == NEXT]
-        self._audit.admin(f"hostkey {command.change} {' '.join(parse_key(line)[1] for line in changed)}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"hostkey {command.change} {' '.join(parse_key(line)[1] for line in changed)}", actor=command.actor
+        )
         return {}
 
 
 def listed(state: State) -> tuple[HostKey, ...]:
     """Returns all host keys in a state, oldest first."""
-    return tuple(HostKey(*row) for row in state.db.execute(
-        "SELECT line, state, since_ms, due_ms FROM host_keys ORDER BY since_ms, line"))
+    return tuple(
+        HostKey(*row)
+        for row in state.db.execute("SELECT line, state, since_ms, due_ms FROM host_keys ORDER BY since_ms, line")
+    )

@@ -68,8 +68,9 @@ class KeyAuthorization:
 
     def _key(self, uid: int, key: bytes, address: Address | None) -> KeyDecision:
         fingerprint = fingerprint_of(key)
-        row = self._state.db.execute("SELECT sources, expires_ms FROM user_keys WHERE uid = ? AND fingerprint = ?",
-                                     (uid, fingerprint)).fetchone()
+        row = self._state.db.execute(
+            "SELECT sources, expires_ms FROM user_keys WHERE uid = ? AND fingerprint = ?", (uid, fingerprint)
+        ).fetchone()
         if row is None:
             return KeyDecision("no key of this user")
         sources, expires_ms = row
@@ -90,11 +91,16 @@ class KeyAuthorization:
             problem = "a revoked certificate"
         if problem is not None:
             return KeyDecision(problem)
-        description = (f"{fingerprint} id {clipped(text_of(certificate.key_id), 64)} serial {certificate.serial} "
-                       f"ca {row[0]}")
+        description = (
+            f"{fingerprint} id {clipped(text_of(certificate.key_id), 64)} serial {certificate.serial} ca {row[0]}"
+        )
         return KeyDecision(time_problem_of(certificate, self._state.access_ms) or "", description, is_timed=True)
 
     def _is_revoked(self, authority: str, serial: int, key_id: bytes, fingerprint: str) -> bool:
         values = (authority, f"serial {serial}", f"id {text_of(key_id)}", f"key {fingerprint}")
-        return self._state.db.execute("SELECT 1 FROM revoked_proofs WHERE authority = ? AND what IN (?, ?, ?)",
-                                      values).fetchone() is not None
+        return (
+            self._state.db.execute(
+                "SELECT 1 FROM revoked_proofs WHERE authority = ? AND what IN (?, ?, ?)", values
+            ).fetchone()
+            is not None
+        )

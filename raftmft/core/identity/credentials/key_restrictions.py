@@ -62,8 +62,11 @@ def parse_limits(options: str) -> KeyRestrictions:
     while at < len(options):
         match = _OPTION.match(options, at)
         if match is None:
-            raise Refuse(Code.INVALID, f"the key's options are damaged at '{clipped(options[at:], 64)}'; write them "
-                                       'like from="10.0.0.0/8",expiry-time="20270301Z"')
+            raise Refuse(
+                Code.INVALID,
+                f"the key's options are damaged at '{clipped(options[at:], 64)}'; write them "
+                'like from="10.0.0.0/8",expiry-time="20270301Z"',
+            )
         name, value, at = match[1].lower(), match[2], match.end()
         if name in given:
             raise Refuse(Code.INVALID, f"{clipped(name, 64)} is given twice for the key")
@@ -75,8 +78,11 @@ def parse_limits(options: str) -> KeyRestrictions:
         elif name == "expiry-time":
             limits = replace(limits, expires_ms=_time(value or ""))
         elif (name not in HOLD_ANYWAY or value is not None) and (name, value) != ("command", SFTP_ONLY):
-            raise Refuse(Code.INVALID, f"the key's option {clipped(name, 64)} is not taken here; known are from, "
-                                       f"expiry-time, {', '.join(HOLD_ANYWAY)}, command=\"{SFTP_ONLY}\"")
+            raise Refuse(
+                Code.INVALID,
+                f"the key's option {clipped(name, 64)} is not taken here; known are from, "
+                f'expiry-time, {", ".join(HOLD_ANYWAY)}, command="{SFTP_ONLY}"',
+            )
     return limits
 
 
@@ -121,8 +127,11 @@ def _source(text: str) -> str:
     if is_wild and len(what) <= MAX_WILD_CHARS and _WILD.fullmatch(what):
         return sign + what
     if is_wild or re.search("[g-z]", what):
-        raise Refuse(Code.INVALID, f"from: '{clipped(pattern, 64)}' is of host names, and those are not looked up; "
-                                   "give addresses, networks or patterns like 192.0.2.*")
+        raise Refuse(
+            Code.INVALID,
+            f"from: '{clipped(pattern, 64)}' is of host names, and those are not looked up; "
+            "give addresses, networks or patterns like 192.0.2.*",
+        )
     try:
         return sign + str(parse_network(what))
     except ValueError as error:
@@ -140,6 +149,7 @@ def _time(text: str) -> int:
     try:
         moment = datetime.strptime(match[1].ljust(14, "0") if match else "", "%Y%m%d%H%M%S").replace(tzinfo=UTC)
     except ValueError:
-        raise Refuse(Code.INVALID, "expiry-time must be a time (UTC) like 20270301Z or 202703011830Z, not "
-                                   f"'{clipped(text, 64)}'") from None
+        raise Refuse(
+            Code.INVALID, f"expiry-time must be a time (UTC) like 20270301Z or 202703011830Z, not '{clipped(text, 64)}'"
+        ) from None
     return max(1, int(moment.timestamp()) * 1000)  # 0 would mean that the key never expires

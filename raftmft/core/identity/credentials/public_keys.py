@@ -20,8 +20,13 @@ MIN_RSA_BITS = 2048
 MAX_RSA_BITS = 16_384
 _CURVE_POINT_BYTES = {"nistp256": 65, "nistp384": 97, "nistp521": 133}
 KEY_TYPES = {
-    "ssh-ed25519": 2, "ssh-rsa": 3, "ecdsa-sha2-nistp256": 3, "ecdsa-sha2-nistp384": 3, "ecdsa-sha2-nistp521": 3,
-    "sk-ssh-ed25519@openssh.com": 3, "sk-ecdsa-sha2-nistp256@openssh.com": 4,
+    "ssh-ed25519": 2,
+    "ssh-rsa": 3,
+    "ecdsa-sha2-nistp256": 3,
+    "ecdsa-sha2-nistp384": 3,
+    "ecdsa-sha2-nistp521": 3,
+    "sk-ssh-ed25519@openssh.com": 3,
+    "sk-ecdsa-sha2-nistp256@openssh.com": 4,
 }
 """The supported key types, and the number of fields in the blob of each."""
 
@@ -37,8 +42,7 @@ def parse_key(line: str) -> tuple[str, str]:
         raise Refuse(Code.INVALID, "give one public key line at a time")
     words = line.strip(" \t\r\n").replace("\t", " ").split(" ", 2)
     if len(words) < 2 or words[0] not in KEY_TYPES:
-        raise Refuse(Code.INVALID, f"a public key line is 'type base64 comment' with a type of "
-                                   f"{', '.join(KEY_TYPES)}")
+        raise Refuse(Code.INVALID, f"a public key line is 'type base64 comment' with a type of {', '.join(KEY_TYPES)}")
     kind, text = words[0], words[1]
     try:
         blob = base64.b64decode(text.encode("ascii"), validate=True)

@@ -42,8 +42,9 @@ class RecoveryCodes:
 
     def number_of(self, user: str, code_hash: str) -> int:
         """Returns the number of the user's code with this hash, or 0. Requires `is_available`."""
-        row = self._state.db.execute("SELECT number FROM recovery_codes JOIN users USING (uid) WHERE name = ? AND "
-                                     "hash = ?", (user, code_hash)).fetchone()
+        row = self._state.db.execute(
+            "SELECT number FROM recovery_codes JOIN users USING (uid) WHERE name = ? AND hash = ?", (user, code_hash)
+        ).fetchone()
         return 0 if row is None else int(row[0])
 
     # --- apply ---------------------------------------------------------------------------------------------------

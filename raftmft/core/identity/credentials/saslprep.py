@@ -19,9 +19,16 @@ import unicodedata
 from collections.abc import Callable
 
 _PROHIBITED: tuple[Callable[[str], bool], ...] = (
-    stringprep.in_table_c12, stringprep.in_table_c21_c22, stringprep.in_table_c3, stringprep.in_table_c4,
-    stringprep.in_table_c5, stringprep.in_table_c6, stringprep.in_table_c7, stringprep.in_table_c8,
-    stringprep.in_table_c9)
+    stringprep.in_table_c12,
+    stringprep.in_table_c21_c22,
+    stringprep.in_table_c3,
+    stringprep.in_table_c4,
+    stringprep.in_table_c5,
+    stringprep.in_table_c6,
+    stringprep.in_table_c7,
+    stringprep.in_table_c8,
+    stringprep.in_table_c9,
+)
 
 
 def password_of(text: str) -> str:
@@ -60,17 +67,22 @@ def login_name(name: str) -> str:
         try:
             arrives = saslprep(character)
         except ValueError:
-            raise ValueError(f"{_shown(character)} cannot be in a user name: SSH's rules for names (SASLprep) refuse "
-                             "it, so that the user could never log in; leave it out") from None
+            raise ValueError(
+                f"{_shown(character)} cannot be in a user name: SSH's rules for names (SASLprep) refuse "
+                "it, so that the user could never log in; leave it out"
+            ) from None
         if arrives != character:
             instead = f": call the user {other}" if (other := _saslprep_or_empty(name)) else ""
-            raise ValueError(f"{_shown(character)} in a user name reaches the server as '{arrives}' (SASLprep), so "
-                             f"that the user could never log in{instead}")
+            raise ValueError(
+                f"{_shown(character)} in a user name reaches the server as '{arrives}' (SASLprep), so "
+                f"that the user could never log in{instead}"
+            )
     try:
         return saslprep(name)
     except ValueError as error:
-        raise ValueError(f"the user could never log in: SSH's rules for names (SASLprep) refuse it, since it has "
-                         f"{error}") from None
+        raise ValueError(
+            f"the user could never log in: SSH's rules for names (SASLprep) refuse it, since it has {error}"
+        ) from None
 
 
 def saslprep(text: str) -> str:
@@ -78,9 +90,14 @@ def saslprep(text: str) -> str:
     for character in text:
         if stringprep.in_table_a1(character):
             raise ValueError(_shown(character))
-    text = unicodedata.normalize("NFKC", "".join(
-        " " if stringprep.in_table_c12(character) else character for character in text
-        if stringprep.in_table_c12(character) or not stringprep.in_table_b1(character)))
+    text = unicodedata.normalize(
+        "NFKC",
+        "".join(
+            " " if stringprep.in_table_c12(character) else character
+            for character in text
+            if stringprep.in_table_c12(character) or not stringprep.in_table_b1(character)
+        ),
+    )
     for character in text:
         if any(is_prohibited(character) for is_prohibited in _PROHIBITED):
             raise ValueError(_shown(character))

@@ -47,8 +47,10 @@ NOT_ENROLLED_FOR_CLUSTER = "the cluster requires a second factor, which the user
 MAX_SEALED_BYTES = 512
 MAX_VAULT_BYTES = 64 << 10
 CLUSTER = "cluster"
-_SETTINGS = ("SELECT name, fields FROM memberships CROSS JOIN terms ON kind = 'group' AND name = of_group "
-             "WHERE user = ? AND instr(fields, 'totp_')")
+_SETTINGS = (
+    "SELECT name, fields FROM memberships CROSS JOIN terms ON kind = 'group' AND name = of_group "
+    "WHERE user = ? AND instr(fields, 'totp_')"
+)
 _OWN_SETTINGS = "SELECT fields FROM users u LEFT JOIN terms t ON kind = 'user' AND t.name = u.name WHERE u.name = ?"
 
 
@@ -68,12 +70,17 @@ class Totp:
         self.recovery = RecoveryCodes(state, settings, audit)
         self.end_password_sessions: Callable[[int, str], list[int]] = lambda uid, why: []
         self.handlers: Handlers = {
-            UserTotp: self.set, VaultMake: self.make_vault, RecoveryCodesDelete: self.recovery.delete_of_user}
+            UserTotp: self.set,
+            VaultMake: self.make_vault,
+            RecoveryCodesDelete: self.recovery.delete_of_user,
+        }
 
     def get(self, user: str) -> TotpRow | None:
         """Returns the user's seed and last step, or None if the user does not exist or needs no codes."""
-        row = self._state.db.execute("SELECT t.sealed, t.step FROM totp t JOIN users u ON u.uid = t.uid "
-                                     "WHERE u.name = ? AND t.sealed <> x''", (user,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT t.sealed, t.step FROM totp t JOIN users u ON u.uid = t.uid WHERE u.name = ? AND t.sealed <> x''",
+            (user,),
+        ).fetchone()
         return None if row is None else TotpRow(*row)
 
     @property
@@ -118,8 +125,10 @@ class Totp:
             raise Refuse(Code.INVALID, f"a sealed seed has at most {MAX_SEALED_BYTES} bytes")
         if (present := self.get(command.name)) is not None and present.sealed != command.sealed:
             self.recovery.delete(row[0])
-        db.execute("INSERT INTO totp VALUES (?,?,0,0,0) ON CONFLICT (uid) DO UPDATE SET sealed = excluded.sealed",
-                   (row[0], command.sealed))
+        db.execute(
+            "INSERT INTO totp VALUES (?,?,0,0,0) ON CONFLICT (uid) DO UPDATE SET sealed = excluded.sealed",
+            (row[0], command.sealed),
+        )
         db.execute("UPDATE users SET credential = credential + 1 WHERE uid = ?", row)
         self._audit.admin(f"user totp {'enable' if command.sealed else 'disable'} {command.name}", actor=command.actor)
         ended = self.end_password_sessions(row[0], "second factor enabled") if command.sealed else []
@@ -147,8 +156,9 @@ class Totp:
 
     def next_attempt(self, uid: int, credential: int, now_ms: int) -> tuple[int, int] | None:
         """Returns the last step, and `busy_ms` after one more attempt. Returns None if none is left. Raises Refuse."""
-        row = self._state.db.execute("SELECT step, busy_ms, credential FROM totp WHERE uid = ? AND sealed <> x''",
-                                     (uid,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT step, busy_ms, credential FROM totp WHERE uid = ? AND sealed <> x''", (uid,)
+        ).fetchone()
         if row is None:
             raise Refuse(Code.INVALID, "the user needs no one-time codes")
         step, busy_ms, proven = row
@@ -156,8 +166,7 @@ class Totp:
         return None if busy_ms is None else (step, busy_ms)
 
     def use(self, uid: int, step: int) -> None:
-        """Marks the code of `step` as used; 0 means that none was given. Raises Refuse if the login must not proceed.
-        """
+        """Marks the code of `step` as used; 0 means that none was given. Raises Refuse if the login must not proceed."""
         row = self._state.db.execute("SELECT step FROM totp WHERE uid = ? AND sealed <> x''", (uid,)).fetchone()
         if row is None and not step:
             return
@@ -167,8 +176,9 @@ class Totp:
             self.recovery.use(uid, -step)
         else:
             check_step(step, row[0], self._state.stamp_ms)
-        self._state.db.execute("UPDATE totp SET step = max(step, ?), busy_ms = busy_ms - ? WHERE uid = ?",
-                               (step, TRY_EVERY_MS, uid))
+        self._state.db.execute(
+            "UPDATE totp SET step = max(step, ?), busy_ms = busy_ms - ? WHERE uid = ?", (step, TRY_EVERY_MS, uid)
+        )
 
     def confirm(self, uid: int, step: int) -> None:
         """Marks the code that confirmed a new seed as used. Raises Refuse."""

@@ -55,8 +55,10 @@ class UserCas:
         revoked: dict[str, Names] = {}
         for authority, what in db.execute("SELECT authority, what FROM revoked_proofs ORDER BY authority, what"):
             revoked.setdefault(authority, []).append(what)
-        return [UserCaRow(name, fingerprint, line, added_ms, added_by, tuple(revoked.get(fingerprint, ())))
-                for name, fingerprint, line, added_ms, added_by in rows]
+        return [
+            UserCaRow(name, fingerprint, line, added_ms, added_by, tuple(revoked.get(fingerprint, ())))
+            for name, fingerprint, line, added_ms, added_by in rows
+        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserCaAdd) -> dict[str, Any]:
@@ -65,14 +67,17 @@ class UserCas:
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an authority's name follows the rules of user names")
         line, fingerprint = parse_key(command.key)
-        known = db.execute("SELECT name FROM user_cas WHERE name = ? OR fingerprint = ?",
-                           (name, fingerprint)).fetchone()
+        known = db.execute(
+            "SELECT name FROM user_cas WHERE name = ? OR fingerprint = ?", (name, fingerprint)
+        ).fetchone()
         if known is not None:
             raise Refuse(Code.EXISTS, f"there is an authority of this name or key already: {known[0]}")
         if db.execute("SELECT count(*) FROM user_cas").fetchone()[0] >= MAX_AUTHORITIES:
             raise Refuse(Code.LIMIT, f"there are {MAX_AUTHORITIES} authorities already; remove one first")
-        db.execute("INSERT INTO user_cas VALUES (?,?,?,?,?)",
-                   (fingerprint, name, line, self._state.now_ms, clipped(command.actor)))
+        db.execute(
+            "INSERT INTO user_cas VALUES (?,?,?,?,?)",
+            (fingerprint, name, line, self._state.now_ms, clipped(command.actor)),
+        )
         self._audit.admin(f"user-ca add {name} {fingerprint}", actor=command.actor)
         return {"fingerprint": fingerprint}
 
@@ -87,8 +92,11 @@ class UserCas:
         """Revokes certificates of one authority, or lifts a revocation."""
         db, what, fingerprint = self._state.db, command.what, self._known(command.name)
         if len(what) > MAX_REVOKED_CHARS or not _REVOKED.fullmatch(what):
-            raise Refuse(Code.INVALID, "revoke a serial number from 1 on, a key's fingerprint (SHA256:...), or a key "
-                                       f"id of at most {MAX_REVOKED_CHARS - 3} characters")
+            raise Refuse(
+                Code.INVALID,
+                "revoke a serial number from 1 on, a key's fingerprint (SHA256:...), or a key "
+                f"id of at most {MAX_REVOKED_CHARS - 3} characters",
+            )
         row = (fingerprint, what)
         is_revoked = db.execute("SELECT 1 FROM revoked_proofs WHERE authority = ? AND what = ?", row).fetchone()
         if command.lift:
@@ -101,8 +109,9 @@ class UserCas:
             if db.execute("SELECT count(*) FROM revoked_proofs").fetchone()[0] >= MAX_REVOCATIONS:
                 raise Refuse(Code.LIMIT, f"there are {MAX_REVOCATIONS} revocations already; take a new authority")
             db.execute("INSERT INTO revoked_proofs VALUES (?,?)", row)
-        self._audit.admin(f"user-ca {'unrevoke' if command.lift else 'revoke'} {command.name} {clipped(what)}",
-                          actor=command.actor)
+        self._audit.admin(
+            f"user-ca {'unrevoke' if command.lift else 'revoke'} {command.name} {clipped(what)}", actor=command.actor
+        )
         return {}
 
     def _known(self, name: str) -> str:

@@ -20,9 +20,18 @@ from raftmft.text.display import clipped
 
 USER = 1
 SUFFIX = b"-cert-v01@openssh.com"
-AUTHORITY_SIGNATURES = frozenset({
-    b"ssh-ed25519", b"sk-ssh-ed25519@openssh.com", b"ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp384",
-    b"ecdsa-sha2-nistp521", b"sk-ecdsa-sha2-nistp256@openssh.com", b"rsa-sha2-256", b"rsa-sha2-512"})
+AUTHORITY_SIGNATURES = frozenset(
+    {
+        b"ssh-ed25519",
+        b"sk-ssh-ed25519@openssh.com",
+        b"ecdsa-sha2-nistp256",
+        b"ecdsa-sha2-nistp384",
+        b"ecdsa-sha2-nistp521",
+        b"sk-ecdsa-sha2-nistp256@openssh.com",
+        b"rsa-sha2-256",
+        b"rsa-sha2-512",
+    }
+)
 """The accepted signature algorithms. Like sshd's CASignatureAlgorithms, they exclude SHA-1."""
 
 
@@ -75,9 +84,20 @@ def parse_certificate(blob: bytes) -> Certificate:
     signature = fields.text()
     if fields.at != len(blob) or len(options) % 2:
         raise ValueError("a damaged certificate")
-    return Certificate(key, serial, role, key_id, principals, after_s, before_s,
-                       tuple(zip(options[::2], options[1::2], strict=True)), authority, signed, signature,
-                       _Fields(signature).text())
+    return Certificate(
+        key,
+        serial,
+        role,
+        key_id,
+        principals,
+        after_s,
+        before_s,
+        tuple(zip(options[::2], options[1::2], strict=True)),
+        authority,
+        signed,
+        signature,
+        _Fields(signature).text(),
+    )
 
 
 def problem_of(certificate: Certificate, user: str, address: Address | None) -> str | None:

@@ -56,8 +56,15 @@ class _Sending(NamedTuple):
 class SendingExpiry:
     """Applies SendingsExpire and SendingDelete."""
 
-    def __init__(self, context: Context, fs: FsDomain, inspection: Inspection, records: ShareLinkRecords,
-                 registry: ShareLinkRegistry, drafts: Drafts) -> None:
+    def __init__(
+        self,
+        context: Context,
+        fs: FsDomain,
+        inspection: Inspection,
+        records: ShareLinkRecords,
+        registry: ShareLinkRegistry,
+        drafts: Drafts,
+    ) -> None:
         self._state, self._settings, _, self._audit = context
         self._fs, self._namespace, self._inspection = fs, fs.namespace, inspection
         self._records, self._registry, self._drafts = records, registry, drafts
@@ -124,14 +131,22 @@ class SendingExpiry:
             self._drafts.unsent(owner.uid, command.draft)
         row = self._one(f"{'link' if command.link else 'id'} = ? AND uid = ?", command.link or command.draft, owner.uid)
         if row is None:
-            raise Refuse(Code.NOT_FOUND, f"you have no link {command.link} with files of its own; they may already "
-                                         "have been deleted")
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"you have no link {command.link} with files of its own; they may already have been deleted",
+            )
         if row.kind == REQUEST and owner.read_only:
             raise Refuse(Code.PERMISSION, "a read-only account cannot delete received files; ask an administrator")
         if self._records.get(row.link) is not None:
             value = self._registry.handlers[ShareLinkRevoke](ShareLinkRevoke(row.link, command.session))
-        self._record(row, "deletion requested by its owner", user=owner.user, member=owner.member,
-                     address=owner.address, session=owner.session)
+        self._record(
+            row,
+            "deletion requested by its owner",
+            user=owner.user,
+            member=owner.member,
+            address=owner.address,
+            session=owner.session,
+        )
         self._step(row, BY_OWNER)
         return value
 
@@ -179,7 +194,7 @@ class SendingExpiry:
         return rows[0] if rows else None
 
     def _remove_file(self, row: _Sending, directory: int, file: int, path: Path) -> None:
-        for upload, in self._rows("SELECT id FROM uploads WHERE file = +? AND file > 0 ORDER BY id", file):
+        for (upload,) in self._rows("SELECT id FROM uploads WHERE file = +? AND file > 0 ORDER BY id", file):
             self._fs.uploads.abandon(upload)
         ((digest,),) = self._rows("SELECT digest FROM inodes WHERE id = ?", file)
         size = self._namespace.unlink(directory, path[-1], file, is_saved=row.kind != REQUEST)
@@ -189,11 +204,13 @@ class SendingExpiry:
         """Returns False if the directory has none left. A trigger deletes its resumable uploads with it."""
         if (pending := self._inspection.pending.at(directory)) is not None:
             self._inspection.withdraw(pending.id)
-        elif live := self._rows("SELECT id FROM uploads WHERE file = 0 AND parent = ? ORDER BY name, id LIMIT 1",
-                                directory):
+        elif live := self._rows(
+            "SELECT id FROM uploads WHERE file = 0 AND parent = ? ORDER BY name, id LIMIT 1", directory
+        ):
             self._fs.uploads.abandon(live[0][0])
-        elif partial := self._rows("SELECT name FROM partials WHERE uid = ? AND parent = ? ORDER BY name LIMIT 1",
-                                   row.uid, directory):
+        elif partial := self._rows(
+            "SELECT name FROM partials WHERE uid = ? AND parent = ? ORDER BY name LIMIT 1", row.uid, directory
+        ):
             self._fs.partials.drop(row.uid, directory, partial[0][0])
         else:
             return False

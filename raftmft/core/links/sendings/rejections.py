@@ -39,14 +39,19 @@ class Rejections:
                     self._state.db.execute(
                         "INSERT OR REPLACE INTO draft_rejections SELECT ?1, ?2, ?3, ?4 WHERE "
                         "(SELECT count(*) FROM draft_rejections WHERE draft = ?3) < ?5",
-                        (found.parent, found.name, sending_at(found.path), self._state.index, MAX_ENTRIES))
+                        (found.parent, found.name, sending_at(found.path), self._state.index, MAX_ENTRIES),
+                    )
 
     def _remove(self, command: Remove) -> dict[str, Any]:
         if command.path[:1] != STORAGE:
             return self._inner(command)
         found = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
-        was_rejected = is_private(found) and self._state.db.execute(
-            "DELETE FROM draft_rejections WHERE parent = ? AND name = ?", (found.parent, found.name)).rowcount
+        was_rejected = (
+            is_private(found)
+            and self._state.db.execute(
+                "DELETE FROM draft_rejections WHERE parent = ? AND name = ?", (found.parent, found.name)
+            ).rowcount
+        )
         try:
             return self._inner(command)
         except Refuse as refusal:

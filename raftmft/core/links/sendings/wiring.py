@@ -15,7 +15,8 @@ from raftmft.core.wiring import Context, combine
 class SendingsDomain:
     """The components for sendings. `handlers` has their own handlers, and a wrapper for one of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, inspection: Inspection, links: ShareLinksDomain,
-                 inner: Handlers) -> None:
+    def __init__(
+        self, context: Context, fs: FsDomain, inspection: Inspection, links: ShareLinksDomain, inner: Handlers
+    ) -> None:
         self.expiry = SendingExpiry(context, fs, inspection, links.records, links.registry, links.drafts)
         self.handlers = combine(self.expiry, Rejections(context.state, fs.namespace, inspection, inner[Remove]))

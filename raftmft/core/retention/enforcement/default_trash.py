@@ -60,16 +60,18 @@ class DefaultTrash:
 
     def with_update(self, add_user: Handler) -> Handler:
         """Wraps the handler of UserAdd."""
+
         def handler(command: UserAdd) -> dict[str, Any]:
             value = add_user(command)
             self.update(USER, command.name)
             return value
+
         return handler
 
     def _step(self) -> dict[str, Any]:
         if after := self._settings.get(_POSITION, 0):
             trees = self._policies.rows(_NEXT_TREES, after, TREES_AT_ONCE)
-            for tree, in trees:
+            for (tree,) in trees:
                 self._update(tree)
             self._settings.put(_POSITION, trees[-1][0] if len(trees) == TREES_AT_ONCE else 0)
         return {}
@@ -89,7 +91,9 @@ class DefaultTrash:
         if new.trash_ms < old.trash_ms and old.kept_files:
             has_former = now_ms < old.former_until_ms + 1000 * old.former_trash_s
             # The trash period of a file that a new policy has expired begins up to RESTORABLE_MS later.
-            new = new._replace(former_trash_s=max(old.default_trash_s, old.former_trash_s if has_former else 0),
-                               former_until_ms=now_ms + (RESTORABLE_MS if old.expire_s else 0))
+            new = new._replace(
+                former_trash_s=max(old.default_trash_s, old.former_trash_s if has_former else 0),
+                former_until_ms=now_ms + (RESTORABLE_MS if old.expire_s else 0),
+            )
         policies.put(new)
         self._history.policy_changed(new)

@@ -41,8 +41,10 @@ _UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON
 _LATEST = "ORDER BY at DESC, version DESC"
 _CONTENT = "version, uid, gid, mode, mtime, digest, size, depth, ids"
 _TO_KEEP_AT_LEVEL_5 = f"SELECT 0, {_CONTENT} FROM inodes WHERE id = ?"
-_TO_KEEP = (f"SELECT EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
-            "LEFT JOIN ages ON file = id WHERE id = ?")
+_TO_KEEP = (
+    f"SELECT EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
+    "LEFT JOIN ages ON file = id WHERE id = ?"
+)
 """Selects whether the file's version is already kept, and the values that a row in `kept` takes from the file."""
 _BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
 
@@ -75,7 +77,8 @@ class RetentionGate:
         if policy is None or not (policy.holds or policy.write_once_s):
             return
         ((version, maker, names, size, since),) = self._rows(
-            "SELECT version, gid, nlink, size, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode)
+            "SELECT version, gid, nlink, size, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode
+        )
         age = None if since is None else self.policies.clock_ms() - since
         is_own = goes_on or (0 < finisher == maker and age is not None and age < GRACE_MS)
         if policy.holds and self.latest_hold(inode) > (version if is_own and not (discards and size) else 0):
@@ -90,13 +93,15 @@ class RetentionGate:
         above_holds = _UP.format("SELECT inode FROM holds WHERE tree = ?") + "SELECT 1 FROM up WHERE id = ?"
         if policy.holds and (self.latest_hold(inode) or self._rows(above_holds, policy.tree, inode)):
             raise self._refusal(policy, inode, HELD)
-        if policy.write_once_s and not only_holds and self._rows(
-                "SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", inode):
+        if (
+            policy.write_once_s
+            and not only_holds
+            and self._rows("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", inode)
+        ):
             raise self._refusal(policy, inode, WRITTEN)
 
     def latest_hold(self, inode: int) -> int:
-        """Returns the Raft index of the latest hold on the inode or on any directory above it, or 0 if there is none.
-        """
+        """Returns the Raft index of the latest hold on the inode or on any directory above it, or 0 if there is none."""
         query = _UP.format("SELECT ?") + "SELECT max(holds.id) FROM up JOIN holds ON inode = up.id"
         return int(self._rows(query, inode)[0][0] or 0)
 
@@ -105,11 +110,19 @@ class RetentionGate:
         outcome = f"refused {type(command).__name__}: {refusal}"
         if session := getattr(command, "session", 0):
             principal = session_of(self._state, session)
-            self._audit.record("retention", user=principal.user, path=refusal.path, member=principal.member,
-                               address=principal.address, session=session, outcome=outcome)
+            self._audit.record(
+                "retention",
+                user=principal.user,
+                path=refusal.path,
+                member=principal.member,
+                address=principal.address,
+                session=session,
+                outcome=outcome,
+            )
         else:
-            self._audit.record("retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path,
-                               outcome=outcome)
+            self._audit.record(
+                "retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path, outcome=outcome
+            )
 
     # --- files that are added, replaced or removed ---------------------------------------------------------------
     def replacing(self, file: int, *, goes_on: bool = False, finisher: int = 0, author: int = 0) -> None:
@@ -137,8 +150,9 @@ class RetentionGate:
             self._rows("DELETE FROM kept WHERE version = ?", version)
             self.policies.count_kept(tree, -1, -size)
         if since_ms is not None:
-            self._rows("UPDATE ages SET since_ms = ?1, turn_ms = ?1, author = ?2 WHERE file = ?3",
-                       since_ms, author, file)
+            self._rows(
+                "UPDATE ages SET since_ms = ?1, turn_ms = ?1, author = ?2 WHERE file = ?3", since_ms, author, file
+            )
 
     def set_author(self, file: int, uid: int) -> None:
         """Records who supplied the current content of a file in a tree with a policy."""
@@ -167,36 +181,63 @@ class RetentionGate:
         """
         policy, now = self.policies.ensure_over(file), self.policies.clock_ms()
         path = path_text((*self.path_of(parent), name))
-        just_kept = ("SELECT k.version FROM kept k JOIN inodes i USING (size, ids) "
-                     "WHERE tree = ? AND path = ? AND at = ? AND i.id = ? ORDER BY 1",
-                     policy.tree, path, self._state.index, file)
+        just_kept = (
+            "SELECT k.version FROM kept k JOIN inodes i USING (size, ids) "
+            "WHERE tree = ? AND path = ? AND at = ? AND i.id = ? ORDER BY 1",
+            policy.tree,
+            path,
+            self._state.index,
+            file,
+        )
         if not self._rows(*just_kept):
             self._keep(policy, [(file, path)], now)
-        for version, in self._rows(*just_kept):
+        for (version,) in self._rows(*just_kept):
             self._rows("UPDATE kept SET file = 0, gone_ms = ? WHERE version = ?", now + period_ms, version)
-            self._rows("INSERT OR REPLACE INTO protected_trash VALUES (?,?,?,?)",
-                       version, policy.tree, now, now + period_ms)
+            self._rows(
+                "INSERT OR REPLACE INTO protected_trash VALUES (?,?,?,?)", version, policy.tree, now, now + period_ms
+            )
 
-    def protect_content(self, root: int, path: str, version: int, content: Manifest, digest: str, mode: int,
-                        mtime: int, period_ms: int) -> int:
+    def protect_content(
+        self, root: int, path: str, version: int, content: Manifest, digest: str, mode: int, mtime: int, period_ms: int
+    ) -> int:
         """Like `protect`, for content that may no longer have a file. Returns its version in the trash.
 
         It counts as removed at its `version`, so a restore of the path still prefers later content.
         """
         policy, now = self.policies.ensure_over(root), self.policies.clock_ms()
-        if same := self._rows("SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND "
-                              "+file = 0 ORDER BY 1", policy.tree, path, version, content.ids):
+        if same := self._rows(
+            "SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND +file = 0 ORDER BY 1",
+            policy.tree,
+            path,
+            version,
+            content.ids,
+        ):
             kept = same[0][0]
         else:
             kept = version
             if self._rows("SELECT 1 FROM kept WHERE version = ?", version):
                 kept = max(self._rows("SELECT max(version) FROM kept")[0][0] + 1, FIRST_SYNTHETIC_VERSION)
-            self._rows("INSERT INTO kept VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)", kept, policy.tree, path, version,
-                       self._state.now_ms, mode, mtime, digest, content.size, content.depth, content.ids)
+            self._rows(
+                "INSERT INTO kept VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)",
+                kept,
+                policy.tree,
+                path,
+                version,
+                self._state.now_ms,
+                mode,
+                mtime,
+                digest,
+                content.size,
+                content.depth,
+                content.ids,
+            )
             self.policies.count_kept(policy.tree, 1, content.size)
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", now + period_ms, kept)
-        self._rows("INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE "
-                   "version = ?", now, kept)
+        self._rows(
+            "INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?",
+            now,
+            kept,
+        )
         return int(kept)
 
     def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
@@ -214,9 +255,14 @@ class RetentionGate:
         policy = self.arrived(file, parent)
         if policy is not None and policy.versions and policy.kept_files:
             # Trash within its RESTORABLE_MS remains trash, because as a version it would lose that protection.
-            self._rows("UPDATE kept SET file = ? WHERE version IN (SELECT version FROM kept WHERE tree = ? AND "
-                       f"path = ? AND +file = 0 AND gone_ms <= (SELECT clock_ms FROM retention) {_LATEST} LIMIT ?)",
-                       file, policy.tree, path_text((*self.path_of(parent), name)), policy.versions)
+            self._rows(
+                "UPDATE kept SET file = ? WHERE version IN (SELECT version FROM kept WHERE tree = ? AND "
+                f"path = ? AND +file = 0 AND gone_ms <= (SELECT clock_ms FROM retention) {_LATEST} LIMIT ?)",
+                file,
+                policy.tree,
+                path_text((*self.path_of(parent), name)),
+                policy.versions,
+            )
             self.trim(policy, file)
 
     def arrived(self, file: int, directory: int) -> Policy | None:
@@ -235,12 +281,14 @@ class RetentionGate:
     def arrived_all(self, files: Sequence[int], source: int, target: int) -> None:
         """Like `arrived`, for several files that were moved from the tree `source` to the tree `target`."""
         if self.policies.get(source) is not None and (
-                aged := self._state.for_ids("SELECT file, NULL FROM ages WHERE file IN ({ids})", files)):
+            aged := self._state.for_ids("SELECT file, NULL FROM ages WHERE file IN ({ids})", files)
+        ):
             self._leave(aged, self.policies.clock_ms())
         if files and self.policies.get(target) is not None:
             now = self.policies.clock_ms()
-            self._state.for_ids(f"{_BEGIN_AGE} SELECT id, ?, ?, ? FROM inodes WHERE id IN ({{ids}})", files,
-                                target, now, now)
+            self._state.for_ids(
+                f"{_BEGIN_AGE} SELECT id, ?, ?, ? FROM inodes WHERE id IN ({{ids}})", files, target, now, now
+            )
 
     def restorable_count(self, tree: int, limit: int = -1) -> int:
         """Counts the files and versions that must stay restorable after a policy change or download, up to `limit`.
@@ -249,9 +297,15 @@ class RetentionGate:
         """
         if (policy := self.policies.get(tree)) and (policy.default_trash_s or policy.former_trash_s):
             return policy.kept_files if limit < 0 else min(limit, policy.kept_files)
-        return sum(count for count, in self._rows(
-            "SELECT count(*) FROM (SELECT 1 FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
-            "(SELECT clock_ms FROM retention) LIMIT ?)", tree, limit))
+        return sum(
+            count
+            for (count,) in self._rows(
+                "SELECT count(*) FROM (SELECT 1 FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
+                "(SELECT clock_ms FROM retention) LIMIT ?)",
+                tree,
+                limit,
+            )
+        )
 
     def removing_tree(self, root: int) -> None:
         """Deletes the retention data of a home or folder that is about to be removed. Raises like `check_removal`."""
@@ -270,29 +324,40 @@ class RetentionGate:
 
     def check_removal(self, root: int) -> None:
         """Raises Protected if a policy or hold forbids the removal of a home or folder."""
-        for path, in self._rows("SELECT p.path FROM policies p JOIN folders f ON p.archive = '/:' || f.name "
-                                "WHERE f.id = ? ORDER BY p.path LIMIT 1", root):
+        for (path,) in self._rows(
+            "SELECT p.path FROM policies p JOIN folders f ON p.archive = '/:' || f.name "
+            "WHERE f.id = ? ORDER BY p.path LIMIT 1",
+            root,
+        ):
             raise Protected(Code.CONFLICT, f"it is the archive of {path}; first change that by raftmft retention set")
         if (policy := self.policies.over(root)) is None:
             return
         if policy.holds:
             raise Protected(Code.CONFLICT, f"{policy.path} has a legal hold; see raftmft hold list", policy.path)
         if policy.terms != OFF:
-            raise Protected(Code.CONFLICT, f"{policy.path} has a retention policy; first run raftmft retention remove "
-                                           f"{policy.path}", policy.path)
+            raise Protected(
+                Code.CONFLICT,
+                f"{policy.path} has a retention policy; first run raftmft retention remove {policy.path}",
+                policy.path,
+            )
 
     def trim(self, policy: Policy, file: int) -> None:
         """Moves the versions that exceed the policy's number to the trash, oldest first."""
-        self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = +? AND file > 0 "
-                   f"{_LATEST} LIMIT -1 OFFSET ?)", file, policy.versions)
+        self._rows(
+            "UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = +? AND file > 0 "
+            f"{_LATEST} LIMIT -1 OFFSET ?)",
+            file,
+            policy.versions,
+        )
 
     def path_of(self, inode: int) -> Path:
         """Returns the inode's path in its tree, using its first name. The beginning of a path that exceeds
         MAX_PATH_BYTES is cut off, but the result still exceeds the limit, so it cannot be mistaken for a valid path.
         """
         names, size = [], 0
-        while size <= MAX_PATH_BYTES and (rows := self._rows(
-                "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)):
+        while size <= MAX_PATH_BYTES and (
+            rows := self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)
+        ):
             inode, name = rows[0]
             names.append(name)
             size += len(name) + 1
@@ -325,8 +390,10 @@ class RetentionGate:
     def _leave(self, files: Sequence[tuple[int, str | None]], gone_ms: int) -> None:
         state, paths = self._state, dict(files)
         versions = state.for_ids("SELECT version, file FROM kept WHERE file > 0 AND file IN ({ids})", list(paths))
-        state.db.executemany("UPDATE kept SET file = 0, path = coalesce(?, path), gone_ms = ? WHERE version = ?",
-                             [(paths[file], gone_ms, version) for version, file in versions])
+        state.db.executemany(
+            "UPDATE kept SET file = 0, path = coalesce(?, path), gone_ms = ? WHERE version = ?",
+            [(paths[file], gone_ms, version) for version, file in versions],
+        )
         state.for_ids("DELETE FROM ages WHERE file IN ({ids})", list(paths))
 
     def _begin_age(self, policy: Policy, file: int) -> None:

@@ -50,8 +50,9 @@ class History:
     def naming(self, parent: int, name: bytes, before: int) -> None:
         """Records that a directory entry is about to change. `before` is its inode, or 0 if the name is free."""
         if tree := self._recorded(self._policies.over(parent)):
-            self._rows("INSERT OR IGNORE INTO past_names VALUES (?,?,?,?,?)",
-                       tree, parent, name, self._state.now_ms, before)
+            self._rows(
+                "INSERT OR IGNORE INTO past_names VALUES (?,?,?,?,?)", tree, parent, name, self._state.now_ms, before
+            )
             if before:
                 self._record_inodes(tree, [before])
 
@@ -69,8 +70,13 @@ class History:
         state = self._state
         for tree, before in ((source, "inode"), (target, "0")):
             if self._recorded(self._policies.get(tree)):
-                state.for_ids(f"INSERT OR IGNORE INTO past_names SELECT ?, parent, name, ?, {before} FROM dentries "
-                              "WHERE parent IN ({ids})", inodes, tree, state.now_ms)
+                state.for_ids(
+                    f"INSERT OR IGNORE INTO past_names SELECT ?, parent, name, ?, {before} FROM dentries "
+                    "WHERE parent IN ({ids})",
+                    inodes,
+                    tree,
+                    state.now_ms,
+                )
         if self._recorded(self._policies.get(source)):
             self._record_inodes(source, inodes)
 
@@ -80,9 +86,13 @@ class History:
 
     def _record_inodes(self, tree: int, inodes: Sequence[int]) -> None:
         state = self._state
-        state.db.executemany("INSERT OR IGNORE INTO past_inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", [
-            (tree, inode, state.now_ms, *attributes, fingerprint_of(ids))
-            for inode, *attributes, ids in state.for_ids(_INODES, inodes)])
+        state.db.executemany(
+            "INSERT OR IGNORE INTO past_inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
+            [
+                (tree, inode, state.now_ms, *attributes, fingerprint_of(ids))
+                for inode, *attributes, ids in state.for_ids(_INODES, inodes)
+            ],
+        )
 
     # --- the period that a history covers ------------------------------------------------------------------------
     def policy_changed(self, policy: Policy) -> None:
@@ -96,9 +106,13 @@ class History:
         """Moves the beginning of these policies' histories forward, and begins those from before feature level 9."""
         if not self._policies.is_level_9:
             return
-        known = {tree: row for tree, *row in self._state.for_ids(
-            "SELECT tree, since_ms, clock_ms FROM histories WHERE since_ms NOT NULL AND tree IN ({ids})",
-            [policy.tree for policy in policies])}
+        known = {
+            tree: row
+            for tree, *row in self._state.for_ids(
+                "SELECT tree, since_ms, clock_ms FROM histories WHERE since_ms NOT NULL AND tree IN ({ids})",
+                [policy.tree for policy in policies],
+            )
+        }
         updates = []
         for policy in filter(self._recorded, policies):
             if policy.tree not in known:
@@ -117,8 +131,12 @@ class History:
         left = ROWS_AT_ONCE
         for tree, since_ms in trees:
             for table, key in _TABLES.items():
-                rows = self._rows(f"SELECT {key} FROM {table} WHERE tree = ? AND time_ms <= ? "
-                                  f"ORDER BY time_ms, {key} LIMIT ?", tree, since_ms, left)
+                rows = self._rows(
+                    f"SELECT {key} FROM {table} WHERE tree = ? AND time_ms <= ? ORDER BY time_ms, {key} LIMIT ?",
+                    tree,
+                    since_ms,
+                    left,
+                )
                 match = " AND ".join(f"{column} = ?" for column in key.split(", "))
                 self._state.db.executemany(f"DELETE FROM {table} WHERE {match}", rows)
                 left -= len(rows)
@@ -130,15 +148,24 @@ class History:
         return len(trees) == TREES_AT_ONCE
 
     def _begin(self, tree: int, clock_ms: int) -> None:
-        self._rows("INSERT INTO histories VALUES (?1,?2,?3,0,0) ON CONFLICT (tree) DO UPDATE SET since_ms = ?2, "
-                   "clock_ms = ?3 WHERE since_ms IS NULL", tree, self._state.now_ms, clock_ms)
+        self._rows(
+            "INSERT INTO histories VALUES (?1,?2,?3,0,0) ON CONFLICT (tree) DO UPDATE SET since_ms = ?2, "
+            "clock_ms = ?3 WHERE since_ms IS NULL",
+            tree,
+            self._state.now_ms,
+            clock_ms,
+        )
 
     # --- restores in progress ------------------------------------------------------------------------------------
     def pin(self, tree: int) -> None:
         """Suspends the purging of a tree's trash until a matching `unpin`, for at most RESTORABLE_MS."""
         now = self._policies.clock_ms()
-        self._rows("UPDATE histories SET restores = restores * (pinned_until_ms > ?) + 1, pinned_until_ms = ? "
-                   "WHERE tree = ?", now, now + RESTORABLE_MS, tree)
+        self._rows(
+            "UPDATE histories SET restores = restores * (pinned_until_ms > ?) + 1, pinned_until_ms = ? WHERE tree = ?",
+            now,
+            now + RESTORABLE_MS,
+            tree,
+        )
 
     def unpin(self, tree: int) -> None:
         """Ends the suspension that one restore has requested."""
@@ -147,4 +174,4 @@ class History:
     def pinned(self, trees: Sequence[int], clock_ms: int) -> set[int]:
         """Returns those of the trees whose trash must not be purged."""
         query = "SELECT tree FROM histories WHERE restores > 0 AND pinned_until_ms > ? AND tree IN ({ids})"
-        return {tree for tree, in self._state.for_ids(query, trees, clock_ms)} if self._policies.is_level_9 else set()
+        return {tree for (tree,) in self._state.for_ids(query, trees, clock_ms)} if self._policies.is_level_9 else set()

@@ -30,7 +30,13 @@ FOREVER_S = 365_000 * 86_400
 MAX_VERSIONS = 100
 _STORAGE_PREFIX = f"/{STORAGE_NAME.decode()}/"
 OFF: dict[str, Any] = {
-    "expire_s": 0, "archive": "", "versions": 0, "trash_s": 0, "max_kept_bytes": 0, "write_once_s": 0}
+    "expire_s": 0,
+    "archive": "",
+    "versions": 0,
+    "trash_s": 0,
+    "max_kept_bytes": 0,
+    "write_once_s": 0,
+}
 """The settings of a policy in which everything is turned off."""
 
 
@@ -130,17 +136,17 @@ class Policies:
 
     def count(self) -> int:
         """Returns the number of policies. SQLite counts them by the page, without reading rows."""
-        return sum(count for count, in self.rows("SELECT count(*) FROM policies"))
+        return sum(count for (count,) in self.rows("SELECT count(*) FROM policies"))
 
     def trees(self, *, only_changed: bool = False) -> list[int]:
         """Returns the trees that have a policy, or only those whose files have not been updated for a change."""
-        return [tree for tree, in self.rows("SELECT tree FROM policies" + " WHERE scanned NOT NULL" * only_changed)]
+        return [tree for (tree,) in self.rows("SELECT tree FROM policies" + " WHERE scanned NOT NULL" * only_changed)]
 
     def over_default_limit(self) -> list[int]:
         """Returns the trees that keep more than the limit of the default trash."""
         query = "SELECT tree FROM policies WHERE default_max_bytes AND kept_bytes > default_max_bytes AND NOT trash_s"
         is_known = self._settings.level >= RELEASE_0_5
-        return [tree for tree, in self.rows(f"{query} AND NOT max_kept_bytes")] if is_known else []
+        return [tree for (tree,) in self.rows(f"{query} AND NOT max_kept_bytes")] if is_known else []
 
     def get(self, tree: int) -> Policy | None:
         """Returns the policy of a home or folder, or None."""
@@ -164,20 +170,34 @@ class Policies:
 
     def path_of(self, tree: int) -> str:
         """Returns the path by which administrators name a home or folder."""
-        return str(self.rows("SELECT '/' || name FROM users WHERE uid = ?" if tree > 0 else
-                             "SELECT '/:' || name FROM folders WHERE id = ?", tree)[0][0])
+        return str(
+            self.rows(
+                "SELECT '/' || name FROM users WHERE uid = ?"
+                if tree > 0
+                else "SELECT '/:' || name FROM folders WHERE id = ?",
+                tree,
+            )[0][0]
+        )
 
     def storage_of(self, tree: int) -> int:
         """Returns the directory of a home's private storage, or 0. Policies do not expire its files."""
         rows = self._settings.level >= RELEASE_0_5 and self.rows(
             "SELECT inode FROM sending_owners JOIN users USING (uid) JOIN dentries d ON parent = home "
-            "WHERE uid = ? AND d.name = ?", tree, STORAGE_NAME)
+            "WHERE uid = ? AND d.name = ?",
+            tree,
+            STORAGE_NAME,
+        )
         return int(rows[0][0]) if rows else 0
 
     def skips_trash(self, tree: int, path: str) -> bool:
         """Returns whether a path of a tree is in private storage, unless a request has received the only copy there."""
-        return path.startswith(_STORAGE_PREFIX) and bool(self.storage_of(tree)) and not self.rows(
-            "SELECT 1 FROM sendings WHERE id = ? AND uid = ? AND kind = ?", path.split("/")[2], tree, REQUEST)
+        return (
+            path.startswith(_STORAGE_PREFIX)
+            and bool(self.storage_of(tree))
+            and not self.rows(
+                "SELECT 1 FROM sendings WHERE id = ? AND uid = ? AND kind = ?", path.split("/")[2], tree, REQUEST
+            )
+        )
 
     def put(self, policy: Policy) -> None:
         """Stores a policy, replacing the previous one of its tree."""
@@ -192,8 +212,12 @@ class Policies:
 
     def count_kept(self, tree: int, files: int, size: int) -> None:
         """Adds to the tree's totals of kept files and bytes. The amounts can be negative."""
-        self.rows("UPDATE policies SET kept_files = kept_files + ?, kept_bytes = kept_bytes + ? WHERE tree = ?",
-                  files, size, tree)
+        self.rows(
+            "UPDATE policies SET kept_files = kept_files + ?, kept_bytes = kept_bytes + ? WHERE tree = ?",
+            files,
+            size,
+            tree,
+        )
 
     def clock_ms(self) -> int:
         """Advances the retention clock to the entry that is being applied, and returns its time."""
@@ -209,5 +233,8 @@ def period_text(seconds: int) -> str:
     """Formats a period as administrators type it, such as "30d", "forever" or "off"."""
     if seconds in (0, FOREVER_S):
         return "forever" if seconds else "off"
-    return next(f"{seconds // unit}{word}" for unit, word in ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
-                if seconds % unit == 0)
+    return next(
+        f"{seconds // unit}{word}"
+        for unit, word in ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
+        if seconds % unit == 0
+    )

@@ -70,8 +70,10 @@ class RestoreRequest(NamedTuple):
         """Returns the entries to restore, and adds a note if files are left out."""
         if not self.omits_storage(level):
             return page
-        note = (f"sent and requested files are left out; to get those, restore {self.path.rstrip('/')}"
-                f"{path_text(STORAGE)} with raftmft file restore --all --from TARGET --to PATH")
+        note = (
+            f"sent and requested files are left out; to get those, restore {self.path.rstrip('/')}"
+            f"{path_text(STORAGE)} with raftmft file restore --all --from TARGET --to PATH"
+        )
         if note not in notes and any(one.path[:1] == STORAGE and one.kind == FILE for one in page):
             notes.append(note)
         return [one for one in page if one.path[:1] != STORAGE]

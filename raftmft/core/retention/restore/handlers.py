@@ -48,27 +48,36 @@ class _Slot(NamedTuple):
 
 def is_busy(state: State, parent: int, name: bytes, inode: int) -> bool:
     """Returns whether an upload or a pending file is bound to a name or to its inode, or is in that directory."""
-    return state.db.execute(
-        "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 UNION ALL "
-        "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?3 UNION ALL "
-        "SELECT 1 FROM uploads WHERE file = +?3 AND file > 0 UNION ALL "
-        "SELECT 1 FROM held WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?3",
-        (parent, name, inode)).fetchone() is not None
+    return (
+        state.db.execute(
+            "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 UNION ALL "
+            "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?3 UNION ALL "
+            "SELECT 1 FROM uploads WHERE file = +?3 AND file > 0 UNION ALL "
+            "SELECT 1 FROM held WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?3",
+            (parent, name, inode),
+        ).fetchone()
+        is not None
+    )
 
 
 def has_partials(state: State, parent: int, name: bytes, inode: int) -> bool:
     """Like `is_busy`, for the interrupted uploads that can be resumed."""
-    return state.db.execute(
-        "SELECT 1 FROM partials WHERE (parent = ?1 AND name = ?2) OR parent = ?3 UNION ALL SELECT 1 FROM resumable "
-        "WHERE ((parent = ?1 AND name = ?2) OR parent = ?3) AND NOT is_complete LIMIT 1",
-        (parent, name, inode)).fetchone() is not None
+    return (
+        state.db.execute(
+            "SELECT 1 FROM partials WHERE (parent = ?1 AND name = ?2) OR parent = ?3 UNION ALL SELECT 1 FROM resumable "
+            "WHERE ((parent = ?1 AND name = ?2) OR parent = ?3) AND NOT is_complete LIMIT 1",
+            (parent, name, inode),
+        ).fetchone()
+        is not None
+    )
 
 
 class RestoreHandlers:
     """Applies RestoreRecord, RestorePut and RestoreRemove."""
 
-    def __init__(self, state: State, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry, audit: AuditWriter
+    ) -> None:
         self._state, self._fs, self._namespace, self._gate = state, fs, fs.namespace, fs.namespace.gate
         self._trash_store, self._audit, self._admission = trash_store, audit, Admission(state, fs.namespace)
         self.screening = Screening(state, registry)
@@ -98,9 +107,15 @@ class RestoreHandlers:
             else:
                 self._create(slot, command)
         what = "attributes restored" if command.is_attributes_only else "restored"
-        self._audit.record("retention", user=clipped(command.actor) or None, path=command.origin, target=command.path,
-                           size=command.content.size if command.content else None, digest=command.digest,
-                           outcome=f"{what} {clipped(command.source)}")
+        self._audit.record(
+            "retention",
+            user=clipped(command.actor) or None,
+            path=command.origin,
+            target=command.path,
+            size=command.content.size if command.content else None,
+            digest=command.digest,
+            outcome=f"{what} {clipped(command.source)}",
+        )
         return {}
 
     def _remove(self, command: RestoreRemove) -> dict[str, Any]:
@@ -122,8 +137,13 @@ class RestoreHandlers:
                 raise Refuse(Code.CONFLICT, WOULD_BE_LOST)
             size = namespace.unlink(slot.parent, slot.names[-1], slot.inode)
         namespace.changed(slot.parent)
-        self._audit.record("retention", user=clipped(command.actor) or None, path=command.path, size=size,
-                           outcome=f"removed by a restore {clipped(command.source)}")
+        self._audit.record(
+            "retention",
+            user=clipped(command.actor) or None,
+            path=command.path,
+            size=size,
+            outcome=f"removed by a restore {clipped(command.source)}",
+        )
         return {}
 
     def _slot(self, path: str, tree: int) -> _Slot:
@@ -151,7 +171,8 @@ class RestoreHandlers:
         self._gate.history.changing(inode)
         self._state.db.execute(
             "UPDATE inodes SET mode = ?, mtime = CASE kind WHEN ? THEN mtime ELSE ? END, ctime = ? WHERE id = ?",
-            (command.mode & PERMISSION_BITS, DIRECTORY, command.mtime, self._state.now_s, inode))
+            (command.mode & PERMISSION_BITS, DIRECTORY, command.mtime, self._state.now_s, inode),
+        )
 
     def screen(self, command: RestorePut) -> str:
         """Audits the verdict, and returns the reason if it is negative. Raises Refuse if a verdict is missing."""
@@ -164,9 +185,14 @@ class RestoreHandlers:
             refusal = clipped(f"{'not inspected' if verdict.is_doubt else 'refused'} by {verdict.text}", 512)
         elif case.without(verdict.passed).rules:
             raise uninspected()
-        self._audit.record(INSPECT, user=clipped(command.actor) or None, path=command.path, size=case.content.size,
-                           digest=command.digest,
-                           outcome=refusal or f"accepted by {', '.join(rule.name for rule in case.rules)}")
+        self._audit.record(
+            INSPECT,
+            user=clipped(command.actor) or None,
+            path=command.path,
+            size=case.content.size,
+            digest=command.digest,
+            outcome=refusal or f"accepted by {', '.join(rule.name for rule in case.rules)}",
+        )
         return refusal
 
     def _create(self, slot: _Slot, command: RestorePut) -> None:
@@ -189,9 +215,20 @@ class RestoreHandlers:
             self._fs.partials.drop_all(parent=parent, name=slot.names[-1])
             now = self._admission.quota(tree)
             growth = Space(before, now.used_bytes + content.size - before.used_bytes, now.files + 1 - before.files)
-            inode = self._admission.store(Version(
-                Source(origins.RESTORE), tree, slot.names[-1], content, command.digest, command.maker,
-                command.mode & PERMISSION_BITS, mtime=command.mtime, is_inspected=True), growth)
+            inode = self._admission.store(
+                Version(
+                    Source(origins.RESTORE),
+                    tree,
+                    slot.names[-1],
+                    content,
+                    command.digest,
+                    command.maker,
+                    command.mode & PERMISSION_BITS,
+                    mtime=command.mtime,
+                    is_inspected=True,
+                ),
+                growth,
+            )
         else:
             inode = namespace.add_inode(command.kind, command.mode, tree, command.maker, command.target)
             state.db.execute("UPDATE inodes SET mtime = ? WHERE id = ?", (command.mtime, inode))
@@ -206,21 +243,29 @@ class RestoreHandlers:
         if not command.reference:
             self._fs.uploads.check_content(content, command.placement)
         elif (content.size, content.depth, content.ids) not in self._state.db.execute(
-                "SELECT size, depth, ids FROM kept WHERE version = ?1 UNION ALL "
-                "SELECT size, depth, ids FROM inodes WHERE version = ?1 AND version > 0",
-                (command.reference,)).fetchall():
+            "SELECT size, depth, ids FROM kept WHERE version = ?1 UNION ALL "
+            "SELECT size, depth, ids FROM inodes WHERE version = ?1 AND version > 0",
+            (command.reference,),
+        ).fetchall():
             raise Refuse(Code.NOT_FOUND, NOT_KEPT)
 
 
 def _check_shape(command: RestorePut) -> None:
     """Raises Refuse(INVALID) for an entry that no client could have created. A backup is not trusted."""
     content, target = command.content, command.target
-    is_sound = (command.kind in (DIRECTORY, FILE, LINK) and command.path.startswith("/")
-                and command.origin.startswith("/")
-                and (content is not None) == (command.kind == FILE and not command.is_attributes_only)
-                and (content is None or (content.problem() is None and content.depth <= 1))
-                and bool(target) == (command.kind == LINK) and b"\0" not in target and len(target) <= MAX_PATH_BYTES
-                and 0 <= command.mtime < MAX_TIME_S and command.mode >= 0 and len(command.digest) <= MAX_DIGEST_CHARS
-                and bool(command.inode or not command.is_attributes_only))
+    is_sound = (
+        command.kind in (DIRECTORY, FILE, LINK)
+        and command.path.startswith("/")
+        and command.origin.startswith("/")
+        and (content is not None) == (command.kind == FILE and not command.is_attributes_only)
+        and (content is None or (content.problem() is None and content.depth <= 1))
+        and bool(target) == (command.kind == LINK)
+        and b"\0" not in target
+        and len(target) <= MAX_PATH_BYTES
+        and 0 <= command.mtime < MAX_TIME_S
+        and command.mode >= 0
+        and len(command.digest) <= MAX_DIGEST_CHARS
+        and bool(command.inode or not command.is_attributes_only)
+    )
     if not is_sound:
         raise Refuse(Code.INVALID, "the entry to restore is malformed")

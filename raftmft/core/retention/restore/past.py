@@ -18,8 +18,10 @@ _NAMES = f"""SELECT name, inode FROM (SELECT name, inode, min(time_ms) {_LATER} 
     UNION ALL SELECT name, inode FROM dentries d WHERE parent = :parent {{only}}
     AND (SELECT uid FROM inodes WHERE id = :parent) = :tree AND NOT EXISTS (SELECT 1 {_LATER} AND name = d.name)"""
 _ALL_NAMES, _ONE_NAME = _NAMES.format(only=""), _NAMES.format(only="AND name = :name")
-_BY_VERSION = ("SELECT size, depth, ids FROM kept WHERE version = ?1 UNION ALL "
-               "SELECT size, depth, ids FROM inodes WHERE version = ?1 AND version > 0")
+_BY_VERSION = (
+    "SELECT size, depth, ids FROM kept WHERE version = ?1 UNION ALL "
+    "SELECT size, depth, ids FROM inodes WHERE version = ?1 AND version > 0"
+)
 
 
 def history_since_ms(reader: sqlite3.Connection, tree: int) -> int | None:
@@ -34,8 +36,9 @@ class PastTree:
     `reader` must stay in one transaction. `scratch` is an empty database for an index that may not fit in memory.
     """
 
-    def __init__(self, reader: sqlite3.Connection, scratch: sqlite3.Connection, tree: int, root: int,
-                 time_ms: int) -> None:
+    def __init__(
+        self, reader: sqlite3.Connection, scratch: sqlite3.Connection, tree: int, root: int, time_ms: int
+    ) -> None:
         self._reader, self._scratch, self._tree, self._root, self._time_ms = reader, scratch, tree, root, time_ms
         self._has_index = False
 
@@ -71,10 +74,12 @@ class PastTree:
         row = self._reader.execute(
             "SELECT kind, mode, mtime, maker, version, size, digest, target, fingerprint FROM past_inodes "
             "WHERE tree = ? AND inode = ? AND time_ms > ? ORDER BY time_ms LIMIT 1",
-            (self._tree, inode, self._time_ms)).fetchone()
+            (self._tree, inode, self._time_ms),
+        ).fetchone()
         if row is None:
-            *row, ids = self._reader.execute("SELECT kind, mode, mtime, gid, version, size, digest, target, ids "
-                                             "FROM inodes WHERE id = ?", (inode,)).fetchone()
+            *row, ids = self._reader.execute(
+                "SELECT kind, mode, mtime, gid, version, size, digest, target, ids FROM inodes WHERE id = ?", (inode,)
+            ).fetchone()
             row.append(fingerprint_of(ids))
         kind, mode, mtime, maker, version, size, digest, target, fingerprint = row
         if kind != FILE:
@@ -96,10 +101,14 @@ class PastTree:
 
     def _index(self) -> sqlite3.Connection:
         if not self._has_index:
-            rows = self._reader.execute("SELECT ids, version FROM kept WHERE tree = ?1 UNION ALL SELECT ids, version "
-                                        "FROM inodes WHERE uid = ?1 AND version > 0 AND nlink > 0", (self._tree,))
+            rows = self._reader.execute(
+                "SELECT ids, version FROM kept WHERE tree = ?1 UNION ALL SELECT ids, version "
+                "FROM inodes WHERE uid = ?1 AND version > 0 AND nlink > 0",
+                (self._tree,),
+            )
             self._scratch.execute("CREATE TABLE contents (fingerprint BLOB PRIMARY KEY, version) WITHOUT ROWID")
-            self._scratch.executemany("INSERT OR IGNORE INTO contents VALUES (?,?)",
-                                      ((fingerprint_of(ids), version) for ids, version in rows))
+            self._scratch.executemany(
+                "INSERT OR IGNORE INTO contents VALUES (?,?)", ((fingerprint_of(ids), version) for ids, version in rows)
+            )
             self._has_index = True
         return self._scratch

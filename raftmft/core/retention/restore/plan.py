@@ -78,20 +78,35 @@ class Places(NamedTuple):
     def command(self, step: Step, wanted: Wanted | None, placement: int = 0) -> Command:
         """Returns the command that carries out a step."""
         if wanted is None:
-            return RestoreRemove(self.tree, self.text(step.path), step.inode, step.version, step.is_permanent,
-                                 self.source, self.actor)
+            return RestoreRemove(
+                self.tree, self.text(step.path), step.inode, step.version, step.is_permanent, self.source, self.actor
+            )
         return self.put(step, wanted, placement)
 
     def put(self, step: Step, wanted: Wanted, placement: int = 0) -> RestorePut:
         """Returns the command for a step that has a wanted entry."""
         is_attributes_only = step.action == ATTRIBUTES
         return RestorePut(
-            tree=self.tree, path=self.text(step.path), origin=self.origin + (path_text(step.path) if step.path else ""),
-            kind=wanted.kind, mode=wanted.mode, mtime=wanted.mtime, maker=wanted.maker,
-            content=wanted.content if wanted.kind == FILE and not is_attributes_only else None, digest=wanted.digest,
-            target=wanted.target, version=wanted.version, reference=wanted.reference, placement=placement,
-            inode=step.inode, inode_version=step.version, is_attributes_only=is_attributes_only,
-            may_destroy=step.is_permanent, source=self.source, actor=self.actor)
+            tree=self.tree,
+            path=self.text(step.path),
+            origin=self.origin + (path_text(step.path) if step.path else ""),
+            kind=wanted.kind,
+            mode=wanted.mode,
+            mtime=wanted.mtime,
+            maker=wanted.maker,
+            content=wanted.content if wanted.kind == FILE and not is_attributes_only else None,
+            digest=wanted.digest,
+            target=wanted.target,
+            version=wanted.version,
+            reference=wanted.reference,
+            placement=placement,
+            inode=step.inode,
+            inode_version=step.version,
+            is_attributes_only=is_attributes_only,
+            may_destroy=step.is_permanent,
+            source=self.source,
+            actor=self.actor,
+        )
 
 
 def key_of(path: Path) -> bytes:
@@ -111,8 +126,10 @@ class Plan:
         self.unchanged = 0
         """The number of entries that already are as wanted."""
         db.execute(f"CREATE TABLE wanted ({_WANTED}, PRIMARY KEY (path))")
-        db.execute(f"CREATE TABLE steps ({', '.join(Step._fields[:-1])}, number INTEGER PRIMARY KEY, "
-                   f"{', '.join(Growth._fields)})")
+        db.execute(
+            f"CREATE TABLE steps ({', '.join(Step._fields[:-1])}, number INTEGER PRIMARY KEY, "
+            f"{', '.join(Growth._fields)})"
+        )
         db.execute("CREATE INDEX steps_by_phase ON steps (phase)")
         db.execute("CREATE INDEX steps_by_path ON steps (path)")
         db.execute("CREATE TABLE matching (path, size, depth, ids)")
@@ -121,9 +138,18 @@ class Plan:
     # --- wanted entries ------------------------------------------------------------------------------------------
     def add_wanted(self, entries: Iterable[Wanted]) -> None:
         """Adds entries, in any order."""
-        self._db.executemany(f"INSERT OR REPLACE INTO wanted VALUES ({','.join('?' * 13)})", (
-            (key_of(one.path), *one[1:7], *((one.content.depth, one.content.ids) if one.content else (None, None)),
-             *one[8:]) for one in entries))
+        self._db.executemany(
+            f"INSERT OR REPLACE INTO wanted VALUES ({','.join('?' * 13)})",
+            (
+                (
+                    key_of(one.path),
+                    *one[1:7],
+                    *((one.content.depth, one.content.ids) if one.content else (None, None)),
+                    *one[8:],
+                )
+                for one in entries
+            ),
+        )
 
     def all_wanted(self) -> Iterator[Wanted]:
         """Yields the wanted entries in the order of their paths."""
@@ -137,13 +163,18 @@ class Plan:
     # --- current files that have the wanted content --------------------------------------------------------------
     def add_matching(self, path: Path, content: Manifest) -> None:
         """Adds a file, so that the node can check whether its chunks exist."""
-        self._db.execute("INSERT INTO matching VALUES (?,?,?,?)",
-                         (key_of(path), content.size, content.depth, content.ids))
+        self._db.execute(
+            "INSERT INTO matching VALUES (?,?,?,?)", (key_of(path), content.size, content.depth, content.ids)
+        )
 
     def matching(self, after: int) -> list[tuple[int, Path, Manifest]]:
         """Returns a page of these files, each with a number for `after`."""
-        return [(number, _path_of(key), Manifest(*content)) for number, key, *content in self._db.execute(
-            f"SELECT rowid, * FROM matching WHERE rowid > ? ORDER BY rowid LIMIT {PAGE}", (after,))]
+        return [
+            (number, _path_of(key), Manifest(*content))
+            for number, key, *content in self._db.execute(
+                f"SELECT rowid, * FROM matching WHERE rowid > ? ORDER BY rowid LIMIT {PAGE}", (after,)
+            )
+        ]
 
     def add_lost(self, paths: Iterable[Path]) -> None:
         """Marks files whose chunks no member has."""
@@ -162,61 +193,94 @@ class Plan:
 
     def add_step(self, step: Step, growth: Growth) -> None:
         """Adds a step, and gives it the next number."""
-        self._db.execute(f"INSERT INTO steps VALUES ({','.join('?' * (len(step) + len(growth)))})",
-                         (key_of(step.path), *step[1:-1], None, *growth))
+        self._db.execute(
+            f"INSERT INTO steps VALUES ({','.join('?' * (len(step) + len(growth)))})",
+            (key_of(step.path), *step[1:-1], None, *growth),
+        )
 
     def update(self, steps: Iterable[Step]) -> None:
         """Stores the changed action, flags and problem of steps."""
         self._db.executemany(
             "UPDATE steps SET action = ?, is_permanent = ?, problem = ?, is_inspected = ?, is_done = ? "
             "WHERE number = ?",
-            [(one.action, one.is_permanent, one.problem, one.is_inspected, one.is_done, one.number) for one in steps])
+            [(one.action, one.is_permanent, one.problem, one.is_inspected, one.is_done, one.number) for one in steps],
+        )
 
     def listed(self, after: int, limit: int, only_undone: bool = False) -> list[Step]:
         """Returns a page of the steps, in the order of their paths. `only_undone` selects problems and LEAVE."""
         which = f"(problem != '' OR action = '{LEAVE}')" if only_undone else "1"
-        return [_step(row) for row in self._db.execute(
-            f"SELECT * FROM steps WHERE number > ? AND {which} ORDER BY number LIMIT ?", (after, limit))]
+        return [
+            _step(row)
+            for row in self._db.execute(
+                f"SELECT * FROM steps WHERE number > ? AND {which} ORDER BY number LIMIT ?", (after, limit)
+            )
+        ]
 
     def runnable(self, after: Step | None) -> list[tuple[Step, Wanted | None, Growth]]:
         """Returns the next steps to carry out, all of one phase. Only an empty list means that there are no more."""
         select = f"SELECT * FROM steps INDEXED BY steps_by_phase WHERE problem = '' AND action != '{LEAVE}' AND"
         phase, number = (after.phase, after.number) if after else (-1, 0)
-        rows = self._db.execute(f"{select} phase = ? AND number > ? ORDER BY number LIMIT {PAGE}",
-                                (phase, number)).fetchall()
+        rows = self._db.execute(
+            f"{select} phase = ? AND number > ? ORDER BY number LIMIT {PAGE}", (phase, number)
+        ).fetchall()
         if not rows and (first := self._db.execute(f"{select} phase > ? ORDER BY phase LIMIT 1", (phase,)).fetchone()):
             return self.runnable(_step(first)._replace(number=0))
-        steps = [(_step(row), Growth(*row[len(Step._fields):])) for row in rows]
+        steps = [(_step(row), Growth(*row[len(Step._fields) :])) for row in rows]
         return [(step, None if step.action == REMOVE else self.wanted(step.path), growth) for step, growth in steps]
 
     def stays_below(self, path: Path) -> bool:
         """Returns whether an entry in this directory is not wanted, but is not removed either."""
         key = key_of(path)
         end = key + b"\1" if path else b"\xff" * (MAX_NAME_BYTES + 1)
-        return self._db.execute(f"SELECT 1 FROM steps WHERE path > ? AND path < ? AND (action = '{LEAVE}' OR "
-                                f"(action = '{REMOVE}' AND problem != ''))", (key, end)).fetchone() is not None
+        return (
+            self._db.execute(
+                f"SELECT 1 FROM steps WHERE path > ? AND path < ? AND (action = '{LEAVE}' OR "
+                f"(action = '{REMOVE}' AND problem != ''))",
+                (key, end),
+            ).fetchone()
+            is not None
+        )
 
     def is_refused(self, path: Path) -> bool:
         """Returns whether a step at this path, which creates or removes an entry, has a problem."""
-        return self._db.execute(f"SELECT 1 FROM steps WHERE path = ? AND action IN ('{CREATE}', '{REMOVE}') AND "
-                                "problem != ''", (key_of(path),)).fetchone() is not None
+        return (
+            self._db.execute(
+                f"SELECT 1 FROM steps WHERE path = ? AND action IN ('{CREATE}', '{REMOVE}') AND problem != ''",
+                (key_of(path),),
+            ).fetchone()
+            is not None
+        )
 
     def totals(self, only_done: bool = False) -> dict[str, int]:
         """Returns the counts in TOTALS: of the steps that are planned or, with `only_done`, that were carried out."""
         counts = "is_done" if only_done else "problem = ''"
-        sums = [*(f"{counts} AND action = '{action}'" for action in CHANGES), f"action = '{LEAVE}'", "problem != ''",
-                f"{counts} AND is_permanent"]
+        sums = [
+            *(f"{counts} AND action = '{action}'" for action in CHANGES),
+            f"action = '{LEAVE}'",
+            "problem != ''",
+            f"{counts} AND is_permanent",
+        ]
         row = self._db.execute(f"SELECT {', '.join(f'total({one})' for one in sums)} FROM steps").fetchone()
         return dict(zip(TOTALS, (*map(int, row), self.unchanged), strict=True))
 
 
 def _wanted(row: Any) -> Wanted:
     key, kind, mode, mtime, maker, size, digest, depth, ids, *rest = row
-    return Wanted(_path_of(key), kind, mode, mtime, maker, size, digest,
-                  None if ids is None else Manifest(size, depth, ids), *rest)
+    return Wanted(
+        _path_of(key),
+        kind,
+        mode,
+        mtime,
+        maker,
+        size,
+        digest,
+        None if ids is None else Manifest(size, depth, ids),
+        *rest,
+    )
 
 
 def _step(row: Any) -> Step:
     step = Step(_path_of(row[0]), *row[1 : len(Step._fields)])
-    return step._replace(is_permanent=bool(step.is_permanent), is_inspected=bool(step.is_inspected),
-                         is_done=bool(step.is_done))
+    return step._replace(
+        is_permanent=bool(step.is_permanent), is_inspected=bool(step.is_inspected), is_done=bool(step.is_done)
+    )

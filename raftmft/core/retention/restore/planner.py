@@ -88,8 +88,14 @@ class Planner:
     Refuse if the request as a whole cannot be carried out.
     """
 
-    def __init__(self, reader: sqlite3.Connection, plan: Plan, request: RestoreRequest, source: str,
-                 pulse: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        reader: sqlite3.Connection,
+        plan: Plan,
+        request: RestoreRequest,
+        source: str,
+        pulse: Callable[[], None] = lambda: None,
+    ) -> None:
         self._db, self._plan, self._request, self._pulse = reader, plan, request, pulse
         self._state = state = State(reader)
         settings, audit = Settings(state), AuditWriter(state)
@@ -106,8 +112,13 @@ class Planner:
         self._policy = self._gate.policies.get(tree) or Policy(tree, self._tree_name, 0)
         (self._clock_ms,) = reader.execute("SELECT clock_ms FROM retention").fetchone()
         self._top_parent = self._missing_parents = 0
-        self.places = Places("/" + "/".join(filter(None, request.path.split("/"))),
-                             self._tree_name + (path_text(self._top) if self._top else ""), tree, source, request.actor)
+        self.places = Places(
+            "/" + "/".join(filter(None, request.path.split("/"))),
+            self._tree_name + (path_text(self._top) if self._top else ""),
+            tree,
+            source,
+            request.actor,
+        )
 
     def recalled(self) -> list[str]:
         """Returns the paths at which the plan would bring back content that an administrator has removed or moved."""
@@ -115,12 +126,17 @@ class Planner:
             return []
         found, depth = set(), len(self._top)
         for text, size, digest, ids in self._db.execute(
-                "SELECT path, size, digest, ids FROM recalled CROSS JOIN kept USING (version) WHERE tree = ?",
-                (self._view.uid,)):
+            "SELECT path, size, digest, ids FROM recalled CROSS JOIN kept USING (version) WHERE tree = ?",
+            (self._view.uid,),
+        ):
             names = tuple(bytes_of(text).split(b"/")[1:])
             wanted = self._plan.wanted(names[depth:]) if names[:depth] == self._top else None
-            if wanted and wanted.content and wanted.size == size and (
-                    wanted.content.ids == ids or (digest and wanted.digest == digest)):
+            if (
+                wanted
+                and wanted.content
+                and wanted.size == size
+                and (wanted.content.ids == ids or (digest and wanted.digest == digest))
+            ):
                 found.add(self._tree_name + text)
         return sorted(found)
 
@@ -135,7 +151,7 @@ class Planner:
             if current is not None and (wanted is None or (wanted.kind == DIRECTORY) != (current.kind == DIRECTORY)):
                 if wanted is not None:
                     obstacle = current.path
-                self._remove(current, is_obstacle=obstacle is not None and current.path[:len(obstacle)] == obstacle)
+                self._remove(current, is_obstacle=obstacle is not None and current.path[: len(obstacle)] == obstacle)
                 if wanted is not None:
                     self._create(wanted, 0)
             elif wanted is not None and current is not None:
@@ -165,8 +181,11 @@ class Planner:
                 return
             inode, kind = found
         if kind == DIRECTORY and not (self._request.is_recursive and self._is_directory_expected()):
-            raise Refuse(Code.IS_A_DIRECTORY, f"{clipped(self.places.destination)} is a directory; give --to with a "
-                                              "file's name" + ("" if self._request.to else ", or add --all"))
+            raise Refuse(
+                Code.IS_A_DIRECTORY,
+                f"{clipped(self.places.destination)} is a directory; give --to with a "
+                "file's name" + ("" if self._request.to else ", or add --all"),
+            )
         row = self._db.execute(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", (inode,)).fetchone()
         yield _Current((), self._top_parent, self._top[-1] if self._top else b"", *row)
         stack: list[tuple[Path, sqlite3.Cursor]] = [((), self._children(inode))]
@@ -183,14 +202,15 @@ class Planner:
                 stack.append((entry.path, self._children(entry.inode)))
 
     def _is_directory_expected(self) -> bool:
-        """Returns False if --to names a directory for a file, which is more likely a mistake than a wish to remove it.
-        """
+        """Returns False if --to names a directory for a file, which is more likely a mistake than a wish to remove it."""
         top = self._plan.wanted(())
         return not self._request.to or (top is not None and top.kind == DIRECTORY)
 
     def _children(self, directory: int) -> sqlite3.Cursor:
-        return self._db.execute(f"SELECT parent, name, {_COLUMNS} FROM dentries JOIN inodes i ON id = inode "
-                                "WHERE parent = ? ORDER BY name", (directory,))
+        return self._db.execute(
+            f"SELECT parent, name, {_COLUMNS} FROM dentries JOIN inodes i ON id = inode WHERE parent = ? ORDER BY name",
+            (directory,),
+        )
 
     def _is_too_long(self, path: Path) -> bool:
         return len(key_of((*self._top, *path))) >= MAX_PATH_BYTES
@@ -215,8 +235,10 @@ class Planner:
             problem = NOT_KEPT
         phase = DIRECTORIES + min(len(wanted.path), _DEPTHS - 1) if wanted.kind == DIRECTORY else GROWING
         growth = _added(wanted)
-        self._plan.add_step(Step(wanted.path, CREATE, wanted.kind, wanted.size, phase, problem=problem),
-                            growth if wanted.path else growth._replace(names=growth.names + self._missing_parents))
+        self._plan.add_step(
+            Step(wanted.path, CREATE, wanted.kind, wanted.size, phase, problem=problem),
+            growth if wanted.path else growth._replace(names=growth.names + self._missing_parents),
+        )
 
     def _update(self, wanted: Wanted, current: _Current) -> None:
         request, is_same = self._request, _is_same_content(wanted, current)
@@ -244,13 +266,21 @@ class Planner:
                 problem = EXISTS if request.to else WOULD_BE_LOST if is_permanent else ""
             growth = Growth(*map(sum, zip(_added(wanted), self._freed(current), strict=True)))
             phase = SHRINKING if max(growth.file_bytes, growth.files, growth.names) <= 0 else GROWING
-            self._plan.add_step(step._replace(action=REPLACE, phase=phase, is_permanent=is_permanent, problem=problem),
-                                growth)
+            self._plan.add_step(
+                step._replace(action=REPLACE, phase=phase, is_permanent=is_permanent, problem=problem), growth
+            )
 
     def _remove(self, current: _Current, *, is_obstacle: bool) -> None:
         request, has_trash = self._request, bool(self._policy.trash_period_s)
-        step = Step(current.path, REMOVE, current.kind, current.size if current.kind == FILE else 0, 0, current.inode,
-                    current.version)
+        step = Step(
+            current.path,
+            REMOVE,
+            current.kind,
+            current.size if current.kind == FILE else 0,
+            0,
+            current.inode,
+            current.version,
+        )
         if not is_obstacle and request.to:
             return
         if not (is_obstacle or has_trash or request.delete_newer):
@@ -265,8 +295,9 @@ class Planner:
         if current.kind == DIRECTORY:
             phase += _DEPTHS - 1 - len(current.path)
         is_permanent = not has_trash and current.kind != DIRECTORY
-        self._plan.add_step(step._replace(phase=phase, is_permanent=is_permanent, problem=problem),
-                            self._freed(current))
+        self._plan.add_step(
+            step._replace(phase=phase, is_permanent=is_permanent, problem=problem), self._freed(current)
+        )
 
     def _freed(self, current: _Current) -> Growth:
         if current.kind != FILE or current.names > 1:
@@ -307,8 +338,11 @@ class Planner:
             raise Refuse(Code.NOT_EMPTY, NOT_EMPTY)
         if step.action == CREATE and (plan.is_refused(step.path) or plan.is_refused(step.path[:-1])):
             raise Refuse(Code.CONFLICT, BLOCKED)
-        if growth.kept_bytes and not policy.holds and (
-                0 < policy.limit_bytes < policy.kept_bytes + total.kept_bytes + growth.kept_bytes):
+        if (
+            growth.kept_bytes
+            and not policy.holds
+            and (0 < policy.limit_bytes < policy.kept_bytes + total.kept_bytes + growth.kept_bytes)
+        ):
             if not (self._request.overwrite or step.is_permanent):
                 raise Refuse(Code.QUOTA, OVER_LIMIT)
             step = step._replace(is_permanent=True)

@@ -34,17 +34,27 @@ class Screening:
             return None
         row = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (command.maker,)).fetchone()
         user, content = row[0] if row else "", command.content or EMPTY
-        lacks_groups = self._state.db.execute("SELECT 1 FROM restored_trees WHERE tree = ? AND stage = ?",
-                                              (command.maker, UNCONFIGURED)).fetchone()
-        ignored = ["networks", *(() if user else ("users", "groups")), *(("groups",) if lacks_groups else ()),
-                   *(("min_bytes", "max_bytes") if command.kind == LINK else ())]
-        before, after = (self._registry.facts(user=user, path="/" + file.split("/", 2)[-1], size=content.size,
-                                              file=file) for file in (command.origin, command.path))
+        lacks_groups = self._state.db.execute(
+            "SELECT 1 FROM restored_trees WHERE tree = ? AND stage = ?", (command.maker, UNCONFIGURED)
+        ).fetchone()
+        ignored = [
+            "networks",
+            *(() if user else ("users", "groups")),
+            *(("groups",) if lacks_groups else ()),
+            *(("min_bytes", "max_bytes") if command.kind == LINK else ()),
+        ]
+        before, after = (
+            self._registry.facts(user=user, path="/" + file.split("/", 2)[-1], size=content.size, file=file)
+            for file in (command.origin, command.path)
+        )
 
         def matches(rule: Rule, facts: Facts) -> bool:
             return not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)
 
         rules = self._registry.on(INSPECT) if "groups" in ignored else self._registry.candidates(INSPECT, after)
-        rules = [rule for rule in rules
-                 if matches(rule, after) and not (rule.version < command.version and matches(rule, before))]
+        rules = [
+            rule
+            for rule in rules
+            if matches(rule, after) and not (rule.version < command.version and matches(rule, before))
+        ]
         return Case(rules, {**after, "digest": command.digest}, content) if rules else None

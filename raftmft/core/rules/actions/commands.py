@@ -108,8 +108,18 @@ class EventEntry(Command):
 
     def as_action(self) -> EventAction:
         """Returns the action that publishes the file."""
-        return EventAction(self.event, self.turn, "copy", self.target, self.exists, self.result, self.content,
-                           self.digest, self.placement, self.verdict)
+        return EventAction(
+            self.event,
+            self.turn,
+            "copy",
+            self.target,
+            self.exists,
+            self.result,
+            self.content,
+            self.digest,
+            self.placement,
+            self.verdict,
+        )
 
 
 @command(910, RELEASE_0_5)
@@ -142,8 +152,18 @@ class EventResult(Command):
 
     def as_action(self) -> EventAction:
         """Returns the action that would publish the result."""
-        return EventAction(self.event, self.turn, "write", self.target, "wait", self.result, self.content, self.digest,
-                           self.placement, self.verdict)
+        return EventAction(
+            self.event,
+            self.turn,
+            "write",
+            self.target,
+            "wait",
+            self.result,
+            self.content,
+            self.digest,
+            self.placement,
+            self.verdict,
+        )
 
 
 @command(170, EVENT_ORDER)

@@ -60,17 +60,33 @@ def source_of(event: Event, action: str) -> Source:
 class FileActions:
     """Applies EventAction and its other versions. A rejection as INVALID is permanent; others may be temporary."""
 
-    def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
-                 registry: RuleRegistry, events: Events, attempts: Attempts, triggers: Triggers, inspection: Inspection,
-                 audit: AuditWriter, skips: Skips) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        targets: Targets,
+        uploads: Uploads,
+        tombstones: Tombstones,
+        registry: RuleRegistry,
+        events: Events,
+        attempts: Attempts,
+        triggers: Triggers,
+        inspection: Inspection,
+        audit: AuditWriter,
+        skips: Skips,
+    ) -> None:
         self._skips, self._deliveries = skips, skips.deliveries
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
         self._attempts, self.admission = attempts, Admission(state, namespace)
         self.handlers: Handlers = {
-            EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded,
-            EventEntry: self.apply_entry, EventResult: self.apply_private}
+            EventFile: self.apply_level_5,
+            EventAction: self.apply,
+            EventFileAttempt: self.apply_recorded,
+            EventEntry: self.apply_entry,
+            EventResult: self.apply_private,
+        }
 
     def case_of(self, command: EventAction | EventResult) -> Case:
         """Returns the inspection case for the action's target. Raises Refuse if the turn is over or has no file."""
@@ -80,22 +96,46 @@ class FileActions:
 
     def apply_level_5(self, command: EventFile) -> dict[str, Any]:
         """Applies EventFile."""
-        return self.apply(EventAction(command.event, command.turn, command.verb, command.target,
-                                      OVERWRITE if command.overwrite else WAIT, 0, command.content, command.digest,
-                                      command.placement))
+        return self.apply(
+            EventAction(
+                command.event,
+                command.turn,
+                command.verb,
+                command.target,
+                OVERWRITE if command.overwrite else WAIT,
+                0,
+                command.content,
+                command.digest,
+                command.placement,
+            )
+        )
 
     def apply_recorded(self, command: EventFileAttempt) -> dict[str, Any]:
         """Applies EventFileAttempt."""
+
         def record(event: Event, error: str) -> None:
             result = ActionResult(GAVE_UP, error) if error else ActionResult(SUCCEEDED, command.answer)
             self._attempts.record(event, command.action, result)
 
-        return self.apply(EventAction(command.event, command.turn, command.verb, command.target, command.exists,
-                                      command.result, command.content, command.digest, command.placement,
-                                      command.verdict), record)
+        return self.apply(
+            EventAction(
+                command.event,
+                command.turn,
+                command.verb,
+                command.target,
+                command.exists,
+                command.result,
+                command.content,
+                command.digest,
+                command.placement,
+                command.verdict,
+            ),
+            record,
+        )
 
-    def apply(self, command: EventAction,
-              on_end: Callable[[Event, str], None] = lambda event, error: None) -> dict[str, Any]:
+    def apply(
+        self, command: EventAction, on_end: Callable[[Event, str], None] = lambda event, error: None
+    ) -> dict[str, Any]:
         """Applies EventAction. If the turn ends, `on_end` is called with the step's input and its error, if any."""
         event = self._input(command)
         _check_chain(event)
@@ -185,8 +225,10 @@ class FileActions:
     def _private_facts(self, result: Event, command: EventResult) -> Facts:
         last, source = self._events.files.last(result, command.step), result.facts["file"]
         facts = self._facts_at(result, command.target) | {
-            "before": source, file_lists.MADE_FROM: [command.result, command.item],
-            file_lists.LIST_BYTES: result.size + (last.facts.get(file_lists.LIST_BYTES, 0) if last else 0)}
+            "before": source,
+            file_lists.MADE_FROM: [command.result, command.item],
+            file_lists.LIST_BYTES: result.size + (last.facts.get(file_lists.LIST_BYTES, 0) if last else 0),
+        }
         if command.entry:
             facts.setdefault(file_lists.BASE, source.rpartition("/")[0])
             facts |= {file_lists.ENTRY: command.entry, file_lists.SUBDIRECTORY: command.subdirectory}
@@ -221,8 +263,11 @@ class FileActions:
         """Returns the delivery or upload that supersedes the action's file at its target, if there is one."""
         if command.exists != OVERWRITE or not self._deliveries.is_on:
             return None
-        if command.content is None and (source := self._source(event)) and (
-                self._targets.text(*source) == command.target):
+        if (
+            command.content is None
+            and (source := self._source(event))
+            and (self._targets.text(*source) == command.target)
+        ):
             return None
         return self._skips.newer_at(self._written(event, command), command.target)
 
@@ -266,8 +311,14 @@ class FileActions:
         if there := existing_copy(self._state.db, copy, parent, name, command.exists == NUMBER):
             return self._reuse(copy, command, self._targets.text(parent, there[0]), there[1])
         command = self._without_waiting(event, command)
-        version = Version(source_of(event, self._action_of(event, command)), self._namespace.tree_of(parent), name,
-                          copy.content, copy.facts["digest"], is_inspected=True)
+        version = Version(
+            source_of(event, self._action_of(event, command)),
+            self._namespace.tree_of(parent),
+            name,
+            copy.content,
+            copy.facts["digest"],
+            is_inspected=True,
+        )
         name, sent = self._choose(copy, parent, name, command.exists)
         self._clear(event, command, parent, name)
         file = self.admission.store(version)
@@ -318,8 +369,10 @@ class FileActions:
         if source == (parent, name):
             return
         if existing_copy(self._state.db, event, parent, name, command.exists == NUMBER) or (
-                is_scoped(self._registry.spec_of(event.version)) and namespace.count_names(event.file) > 1
-                and namespace.tree_of(event.file) != namespace.tree_of(parent)):  # its other names stay in their tree
+            is_scoped(self._registry.spec_of(event.version))
+            and namespace.count_names(event.file) > 1
+            and namespace.tree_of(event.file) != namespace.tree_of(parent)
+        ):  # its other names stay in their tree
             self._events.set_file(self._copy(event, command, parent, name), command.result)
             self._delete(event)
             return
@@ -332,8 +385,9 @@ class FileActions:
         if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
             if namespace.count_names(event.file) > 1 or self._uploads.is_written(event.file):
                 raise Refuse(Code.CONFLICT, "the file is being written, or has several names")
-            namespace.gate.leaving(tree, lambda: [
-                (event.file, path_text((*namespace.gate.path_of(source[0]), source[1])))])
+            namespace.gate.leaving(
+                tree, lambda: [(event.file, path_text((*namespace.gate.path_of(source[0]), source[1])))]
+            )
             self.admission.relocate(origins.DELIVERY, tree, namespace.tree_of(parent), event.size)
             self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?", (namespace.tree_of(parent), event.file))
         self._inspect(event, command)
@@ -344,7 +398,8 @@ class FileActions:
 
     def _follows_download(self, event: Event) -> bool:
         return self._namespace.gate.policies.is_level_13 and (
-            event.facts["event"] == DOWNLOAD or AFTER_DOWNLOAD in event.facts)
+            event.facts["event"] == DOWNLOAD or AFTER_DOWNLOAD in event.facts
+        )
 
     def _protect_ms(self, event: Event) -> int:
         """Returns how long a file that this event deletes or replaces must stay restorable."""
@@ -397,14 +452,18 @@ class FileActions:
         if (content := command.content) is None:
             return event
         self._uploads.check_content(content, command.placement)
-        return event._replace(size=content.size, depth=content.depth, ids=content.ids,
-                              facts={**event.facts, "digest": command.digest})
+        return event._replace(
+            size=content.size, depth=content.depth, ids=content.ids, facts={**event.facts, "digest": command.digest}
+        )
 
     def _case(self, event: Event, command: EventAction) -> Case:
         content = command.content or event.content
         facts = self._facts_at(event._replace(size=content.size), command.target)
-        if self._namespace.sent_names.is_on and command.exists == NUMBER and (
-                where := self._namespace.sent_names.locate(command.target)):  # the numbered name may match more rules
+        if (
+            self._namespace.sent_names.is_on
+            and command.exists == NUMBER
+            and (where := self._namespace.sent_names.locate(command.target))
+        ):  # the numbered name may match more rules
             facts = with_sent_names(facts, [*sent_names_of(facts), self._targets.choose(*where, NUMBER)])
         if command.content is not None:
             return self._inspection.scope.of_delivery({**facts, "digest": command.digest}, content)
@@ -422,20 +481,43 @@ class FileActions:
             self._inspection.accept(_actor(event), case)
 
     def _facts_at(self, event: Event, file: str, sent: Sequence[bytes] = ()) -> Facts:
-        facts = self._registry.facts(user=event.facts["user"], address=event.facts["address"], size=event.size,
-                                     path="/" + file.split("/", 2)[-1], file=file)
+        facts = self._registry.facts(
+            user=event.facts["user"],
+            address=event.facts["address"],
+            size=event.size,
+            path="/" + file.split("/", 2)[-1],
+            file=file,
+        )
         with suppress(ValueError):  # `Targets.reach` refuses such a name
             sent = sent or _inherited(event, bytes_of(facts["name"]))
         return with_sent_names(event.facts | facts, sent)
 
-    def _record(self, event: Event, kind: str, file: str, target: str | None = None,
-                sent: Sequence[bytes] = (), outcome: str = "ok") -> Facts:
+    def _record(
+        self,
+        event: Event,
+        kind: str,
+        file: str,
+        target: str | None = None,
+        sent: Sequence[bytes] = (),
+        outcome: str = "ok",
+    ) -> Facts:
         """Audits the action, and returns the facts of the event that it causes."""
-        self._audit.record(kind, user=f"rule:{event.rule}", path=file, target=target, member=event.member,
-                           size=event.size, digest=event.facts["digest"], outcome=outcome)
-        return {**self._facts_at(event, target or file, sent), "before": file if target else "",
-                **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
-                "chain": [*event.facts.get("chain", ()), event.rule]}
+        self._audit.record(
+            kind,
+            user=f"rule:{event.rule}",
+            path=file,
+            target=target,
+            member=event.member,
+            size=event.size,
+            digest=event.facts["digest"],
+            outcome=outcome,
+        )
+        return {
+            **self._facts_at(event, target or file, sent),
+            "before": file if target else "",
+            **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
+            "chain": [*event.facts.get("chain", ()), event.rule],
+        }
 
 
 def _trigger_of_copy(command: EventAction, facts: Facts) -> str:

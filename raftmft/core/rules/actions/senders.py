@@ -38,15 +38,32 @@ _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
 class Senders:
     """The wrappers. `handlers` replace those of `inner`, and behave differently only from feature level 6."""
 
-    def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
-                 events: Events, inspection: Inspection, audit: AuditWriter, inner: Handlers) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        tombstones: Tombstones,
+        uploads: Uploads,
+        opens: Opens,
+        events: Events,
+        inspection: Inspection,
+        audit: AuditWriter,
+        inner: Handlers,
+    ) -> None:
         self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
         self._uploads, self._opens, self._inspection, self._audit = uploads, opens, inspection, audit
         self._events, self._inner = events, dict(inner)
         self.handlers: Handlers = {
-            OpenChecksum: self._open_checksum, BeginUpload: self._begin, SetStat: self._setstat, Remove: self._remove,
-            Rename: self._rename, ScreenedRename: self._rename,
-            Checkpoint: self._store, Publish: self._store, ScreenedPublish: self._store}
+            OpenChecksum: self._open_checksum,
+            BeginUpload: self._begin,
+            SetStat: self._setstat,
+            Remove: self._remove,
+            Rename: self._rename,
+            ScreenedRename: self._rename,
+            Checkpoint: self._store,
+            Publish: self._store,
+            ScreenedPublish: self._store,
+        }
 
     def may_checksum(self, user: str, path: Path, now_ms: int) -> bool:
         """Returns whether OpenChecksum can succeed for a path. The node asks this after an open was refused."""
@@ -64,13 +81,20 @@ class Senders:
             value = self._opens.describe(principal, resolved.inode)
         elif (found := self._tombstone(principal, command.path)) is not None:
             tombstone = found[0]
-            value = {"file": tombstone.file, "version": tombstone.version, "size": tombstone.size,
-                     "depth": tombstone.depth, "ids": tombstone.ids, "digest": tombstone.digest,
-                     "attrs": tombstone.entry}
+            value = {
+                "file": tombstone.file,
+                "version": tombstone.version,
+                "size": tombstone.size,
+                "depth": tombstone.depth,
+                "ids": tombstone.ids,
+                "digest": tombstone.digest,
+                "attrs": tombstone.entry,
+            }
         else:
             raise not_found(command.path)
-        return (self._opens.pin(principal, path_text(resolved.path), value, "ok, for a checksum")
-                | {"checksum_only": True})
+        return self._opens.pin(principal, path_text(resolved.path), value, "ok, for a checksum") | {
+            "checksum_only": True
+        }
 
     def _begin(self, command: BeginUpload) -> Value:
         """Adds "taken_size" to the value if the upload could be an attempt to resume a tombstone. Such an upload would
@@ -110,7 +134,8 @@ class Senders:
             self._namespace.gate.history.changing(tombstone.file)
             self._state.db.execute(
                 "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
-                (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
+                (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version),
+            )
 
     def _remove(self, command: Remove) -> Value:
         """Lets the removal of a tombstone succeed. A client that uploads the same name again sees the tombstone, and
@@ -185,7 +210,8 @@ class Senders:
         """
         source = self._namespace.find(principal.user, command.source, follow=False)
         if self._fresh.is_sender(principal.uid, source.inode, source.rights) and (
-                self._fresh.is_temporary(source.name) or not source.rights & RENAME):
+            self._fresh.is_temporary(source.name) or not source.rights & RENAME
+        ):
             with suppress(Protected):
                 self._discard(principal, source, why)
 
@@ -201,8 +227,11 @@ class Senders:
         held = self._inspection.pending.own(principal.user, command.source, follow=False)
         file = source.inode or (held.id if held is not None else 0)
         is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
-        is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)
-                       and self._fresh.may_rename(principal.uid, file, target.name, source.rights))
+        is_unlisted = (
+            not source.rights & RENAME
+            and _is_derived(source.name, target.name)
+            and self._fresh.may_rename(principal.uid, file, target.name, source.rights)
+        )
         if not is_final or not (is_unlisted or self._fresh.may_remove(principal.uid, file, source.name, source.rights)):
             return
         can_replace = code == Code.EXISTS and target.rights & (DELETE | OVERWRITE)
@@ -227,14 +256,25 @@ class Senders:
         finisher = principal.uid if self._fresh.is_temporary(source.name) else 0
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
-        self._record("remove", principal, source.parent, source.name, clipped(f"its final rename was refused: {why}"),
-                     size)
+        self._record(
+            "remove", principal, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size
+        )
 
-    def _record(self, kind: str, principal: Principal, parent: int, name: bytes, outcome: str,
-                size: int | None = None) -> None:
+    def _record(
+        self, kind: str, principal: Principal, parent: int, name: bytes, outcome: str, size: int | None = None
+    ) -> None:
         place = self._namespace.place(principal.user, parent, name)
-        self._audit.record(kind, user=principal.user, path=place.text, target=place.label, member=principal.member,
-                           address=principal.address, session=principal.session, size=size, outcome=outcome)
+        self._audit.record(
+            kind,
+            user=principal.user,
+            path=place.text,
+            target=place.label,
+            member=principal.member,
+            address=principal.address,
+            session=principal.session,
+            size=size,
+            outcome=outcome,
+        )
 
 
 def _is_derived(source: bytes, target: bytes) -> bool:

@@ -21,8 +21,9 @@ WAIT, FAIL, OVERWRITE, NUMBER = EXISTS = ("wait", "fail", "overwrite", "number")
 class Targets:
     """Resolves and prepares targets. Paths are written as by administrators: "/:FOLDER/path" or "/USER/path"."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
+    ) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit = uploads, audit
 
@@ -41,8 +42,10 @@ class Targets:
             raise Refuse(Code.INVALID, f"no file can be called {clipped(target)}") from None
         if kind == USER and path[:1] == STORAGE:
             self._namespace.profiles.check_not_private(f"/{called}{path_text(STORAGE)}")
-        (parent,) = self._state.db.execute("SELECT id FROM folders WHERE name = ?" if kind == FOLDER else
-                                           "SELECT home FROM users WHERE name = ?", (called,)).fetchone()
+        (parent,) = self._state.db.execute(
+            "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?",
+            (called,),
+        ).fetchone()
         for name in path[:-1]:
             inode, found = self._namespace.lookup(parent, name) or (0, None)
             if found is None:
@@ -76,8 +79,11 @@ class Targets:
         if (found := self._namespace.lookup(parent, name)) is None:
             return
         if found[1] == DIRECTORY or exists != OVERWRITE:
-            hint = ("remove it, or set exists=overwrite or exists=number" if self._namespace.fresh.is_on
-                    else "overwrite=yes replaces a file")
+            hint = (
+                "remove it, or set exists=overwrite or exists=number"
+                if self._namespace.fresh.is_on
+                else "overwrite=yes replaces a file"
+            )
             raise Refuse(Code.INVALID if exists == FAIL else Code.EXISTS, f"{self.text(parent, name)} exists; {hint}")
         self._namespace.unlink(parent, name, found[0], protect_ms=protect_ms)
 
@@ -95,18 +101,24 @@ class Targets:
 
     def _tree(self, inode: int) -> tuple[str, str, View]:
         tree = self._namespace.tree_of(inode)
-        called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
-                                              "SELECT name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        called, root = self._state.db.execute(
+            "SELECT name, home FROM users WHERE uid = ?" if tree > 0 else "SELECT name, id FROM folders WHERE id = ?",
+            (tree,),
+        ).fetchone()
         return USER if tree > 0 else FOLDER, called, View(tree, root)
 
     def _is_free(self, parent: int, name: bytes) -> bool:
         """Returns whether a name is unused. A name that a client is uploading to counts as taken, because that upload
         would replace the delivered file.
         """
-        return self._state.db.execute(
-            "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?1 AND "
-            "name = ?2 UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
-            (parent, name)).fetchone() is None
+        return (
+            self._state.db.execute(
+                "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?1 AND "
+                "name = ?2 UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
+                (parent, name),
+            ).fetchone()
+            is None
+        )
 
 
 def _numbered(name: bytes, number: int) -> bytes:
@@ -115,5 +127,5 @@ def _numbered(name: bytes, number: int) -> bytes:
     stem, extension = (name, b"") if dot < 0 else (name[:dot], name[dot:])
     suffix = b"-%d%s" % (number, extension)
     if len(stem) + len(suffix) > MAX_NAME_BYTES:
-        stem = stem[:MAX_NAME_BYTES - len(suffix)].decode("utf-8", "ignore").encode()
+        stem = stem[: MAX_NAME_BYTES - len(suffix)].decode("utf-8", "ignore").encode()
     return stem + suffix

@@ -25,8 +25,10 @@ from raftmft.core.state import Refuse, State
 GRACE_MS, SHORT_GRACE_MS = 30_000, 10_000
 EXPIRE_AT_ONCE = 10_000
 _COLUMNS = "uid, parent, name, file, version, mode, atime, mtime, size, depth, ids, digest"
-_VALID = ("abs(:now - since_ms) < CASE WHEN EXISTS (SELECT 1 FROM sessions WHERE id = session) THEN :grace "
-          "ELSE :short_grace END")
+_VALID = (
+    "abs(:now - since_ms) < CASE WHEN EXISTS (SELECT 1 FROM sessions WHERE id = session) THEN :grace "
+    "ELSE :short_grace END"
+)
 _EXPIRED = "since_ms <= ?1 - ?2 OR since_ms >= ?1 + 2 * ?2"
 
 
@@ -75,16 +77,22 @@ class Tombstones:
             resolved = self._namespace.find(user, path)
         except Refuse:
             return None
-        tombstone = self._one("parent = :parent AND name = :name", now=now_ms, uid=self._namespace.view(user).uid,
-                              parent=resolved.parent, name=resolved.name)
+        tombstone = self._one(
+            "parent = :parent AND name = :name",
+            now=now_ms,
+            uid=self._namespace.view(user).uid,
+            parent=resolved.parent,
+            name=resolved.name,
+        )
         return (tombstone, resolved) if tombstone is not None and resolved.rights & WRITE else None
 
     def of_file(self, uid: int, file: int) -> Tombstone | None:
         """Returns the user's valid tombstone for a file ID, or None. This serves requests on an open handle."""
         return None if self.is_empty() else self._one("file = :file", now=self._state.stamp_ms, uid=uid, file=file)
 
-    def listed(self, uid: int, parent: int, sessions: list[int], after: bytes, limit: int, now_ms: int, *,
-               with_waiting: bool) -> list[tuple[bytes, int, int, int]]:
+    def listed(
+        self, uid: int, parent: int, sessions: list[int], after: bytes, limit: int, now_ms: int, *, with_waiting: bool
+    ) -> list[tuple[bytes, int, int, int]]:
         """Returns (name, size, mode, mtime) of the first tombstones of live sessions in a directory, after a name.
 
         `with_waiting` adds their uploads that a rule is about to take. A drop box does not list those otherwise, so a
@@ -93,18 +101,30 @@ class Tombstones:
         if not self._state.cache.may_have_rows["rules"] or not self._fresh.is_on:
             return []
         selected = f"AND session IN ({', '.join(map(str, sessions))}) AND name > :after"
-        query = ("SELECT name, size, mode, mtime FROM tombstones WHERE uid = :uid AND parent = :parent "
-                 f"AND abs(:now - since_ms) < :grace {selected}")
+        query = (
+            "SELECT name, size, mode, mtime FROM tombstones WHERE uid = :uid AND parent = :parent "
+            f"AND abs(:now - since_ms) < :grace {selected}"
+        )
         if with_waiting:
             query += (
                 " UNION ALL SELECT name, size, mode, mtime FROM fresh f CROSS JOIN inodes i ON i.id = f.file "
                 "AND i.version = f.version CROSS JOIN dentries d ON d.inode = f.file AND +d.parent = :parent "
                 f"WHERE until_ms BETWEEN :fresh_end - :grace AND :fresh_end + :grace {selected} "
                 "AND (EXISTS (SELECT 1 FROM events e WHERE e.file_version = f.version AND e.size > 0) "
-                "OR EXISTS (SELECT 1 FROM events e WHERE e.file = f.file AND turn = 0 AND due_ms > 0))")
-        return self._state.db.execute(f"{query} ORDER BY name LIMIT :limit", {
-            "uid": uid, "parent": parent, "after": after, "limit": limit,
-            "now": now_ms, "fresh_end": now_ms + FRESH_MS, "grace": GRACE_MS}).fetchall()
+                "OR EXISTS (SELECT 1 FROM events e WHERE e.file = f.file AND turn = 0 AND due_ms > 0))"
+            )
+        return self._state.db.execute(
+            f"{query} ORDER BY name LIMIT :limit",
+            {
+                "uid": uid,
+                "parent": parent,
+                "after": after,
+                "limit": limit,
+                "now": now_ms,
+                "fresh_end": now_ms + FRESH_MS,
+                "grace": GRACE_MS,
+            },
+        ).fetchall()
 
     def is_empty(self) -> bool:
         """Returns whether there are no tombstones, including expired ones."""
@@ -114,8 +134,13 @@ class Tombstones:
 
     def has_expired(self, now_ms: int) -> bool:
         """Returns whether TombstonesExpire would delete any tombstones."""
-        return self._fresh.is_on and self._state.db.execute(
-            f"SELECT 1 FROM tombstones WHERE {_EXPIRED} LIMIT 1", (now_ms, GRACE_MS)).fetchone() is not None
+        return (
+            self._fresh.is_on
+            and self._state.db.execute(
+                f"SELECT 1 FROM tombstones WHERE {_EXPIRED} LIMIT 1", (now_ms, GRACE_MS)
+            ).fetchone()
+            is not None
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, file: int, parent: int, name: bytes, facts: Facts) -> None:
@@ -126,11 +151,14 @@ class Tombstones:
         if fresh is not None and fresh.uid > 0 and self._state.stamp_ms - fresh.since_ms < GRACE_MS:
             self._state.db.execute(
                 "DELETE FROM tombstones WHERE uid = ? AND parent = ? AND name = ? "
-                "AND EXISTS (SELECT 1 FROM inodes WHERE id = ?)", (fresh.uid, parent, name, file))
+                "AND EXISTS (SELECT 1 FROM inodes WHERE id = ?)",
+                (fresh.uid, parent, name, file),
+            )
             self._state.db.execute(
                 f"INSERT INTO tombstones ({_COLUMNS}, tree, session, since_ms) SELECT ?, ?, ?, id, version, "
                 "mode, atime, mtime, size, depth, ids, digest, uid, ?, ? FROM inodes WHERE id = ?",
-                (fresh.uid, parent, name, fresh.session, fresh.since_ms, file))
+                (fresh.uid, parent, name, fresh.session, fresh.since_ms, file),
+            )
 
     def _mover(self, file: int, parent: int, name: bytes, facts: Facts) -> Fresh | None:
         """Returns the client that moved or linked the file into the selection, as if it had uploaded it then.
@@ -149,8 +177,9 @@ class Tombstones:
     def set(self, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """Changes a tombstone's mode or times."""
         for column, value in columns.items():
-            self._state.db.execute(f"UPDATE tombstones SET {column} = ? WHERE uid = ? AND parent = ? AND name = ?",
-                                   (value, *tombstone[:3]))
+            self._state.db.execute(
+                f"UPDATE tombstones SET {column} = ? WHERE uid = ? AND parent = ? AND name = ?", (value, *tombstone[:3])
+            )
 
     def drop(self, tombstone: Tombstone) -> None:
         """Deletes a tombstone after the sender has removed or renamed its name."""
@@ -161,12 +190,14 @@ class Tombstones:
         self._state.db.execute(
             "DELETE FROM tombstones WHERE (uid, parent, name) IN (SELECT uid, parent, name FROM tombstones "
             f"WHERE {_EXPIRED} ORDER BY since_ms, uid, parent, name LIMIT ?3)",
-            (command.now_ms, GRACE_MS, EXPIRE_AT_ONCE))
+            (command.now_ms, GRACE_MS, EXPIRE_AT_ONCE),
+        )
         return {}
 
     def _one(self, where: str, **values: int | bytes) -> Tombstone | None:
         row = self._state.db.execute(
             f"SELECT {_COLUMNS}, session FROM tombstones WHERE uid = :uid AND {where} AND {_VALID} "
             "ORDER BY parent, name LIMIT 1",
-            {**values, "grace": GRACE_MS, "short_grace": SHORT_GRACE_MS}).fetchone()
+            {**values, "grace": GRACE_MS, "short_grace": SHORT_GRACE_MS},
+        ).fetchone()
         return None if row is None else Tombstone._make(row)

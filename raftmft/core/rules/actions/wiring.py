@@ -19,17 +19,30 @@ from raftmft.core.wiring import Context, combine
 class ActionsDomain:
     """The components for file actions. `handlers` has their own handlers, and wrappers for some of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain,
-                 inner: Handlers) -> None:
+    def __init__(
+        self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain, inner: Handlers
+    ) -> None:
         state, audit = context.state, context.audit
         self.tombstones = Tombstones(state, fs.namespace)
-        self.senders = Senders(state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events,
-                               inspection.verdicts, audit, inner)
+        self.senders = Senders(
+            state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events, inspection.verdicts, audit, inner
+        )
         targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
         self.deliveries = Deliveries(state, fs.namespace)
         self.skips = Skips(state, fs.namespace, rules.registry, rules.events, rules.attempts, self.deliveries)
         self.claims = Claims(state, rules.events, rules.attempts, self.skips)
-        self.file_actions = FileActions(state, fs.namespace, targets, fs.uploads, self.tombstones, rules.registry,
-                                        rules.events, rules.attempts, rules.triggers, inspection.verdicts, audit,
-                                        self.skips)
+        self.file_actions = FileActions(
+            state,
+            fs.namespace,
+            targets,
+            fs.uploads,
+            self.tombstones,
+            rules.registry,
+            rules.events,
+            rules.attempts,
+            rules.triggers,
+            inspection.verdicts,
+            audit,
+            self.skips,
+        )
         self.handlers = combine(self.tombstones, self.senders, self.file_actions, self.skips, self.claims)

@@ -39,8 +39,15 @@ Files = Sequence[tuple[Facts, int]]
 class Collector:
     """Takes the place of `Events.add_all` for the rules that have batches. Nothing here raises Refuse."""
 
-    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events,
-                 uploads: UploadEvents, store: BatchStore) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        registry: RuleRegistry,
+        events: Events,
+        uploads: UploadEvents,
+        store: BatchStore,
+    ) -> None:
         self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
         self._uploads, self._store = uploads, store
         self.max_files = MAX_FILES
@@ -48,8 +55,9 @@ class Collector:
     def may_select(self, rule: Rule, facts: Facts, name: bytes, user: str) -> bool:
         """Returns whether a user's unfinished upload beside the file with these facts could join the rule's batch."""
         unknown = (*SIZES, "networks", "protocols", *("names",) * self._namespace.fresh.is_temporary(name))
-        return not self._registry.unmet(without(rule, *unknown),
-                                        {**beside(facts, text_of(name)), "user": user, "folder": facts["folder"]})
+        return not self._registry.unmet(
+            without(rule, *unknown), {**beside(facts, text_of(name)), "user": user, "folder": facts["folder"]}
+        )
 
     def add(self, rule: Rule, subjects: Files, delay_ms: int) -> None:
         """Adds the files of one request to the batches of their directories, with the markers last."""
@@ -66,10 +74,14 @@ class Collector:
         """Returns the rules whose next marker would announce a file that has not been published."""
         if self._namespace.profiles.is_private(facts["file"]):
             return []
-        return [rule for rule in self._registry.candidates(UPLOAD, facts, any_name=True)
-                if rule.spec.get("batch_marker") and rule.name not in facts.get("chain", ())
-                and not is_marker(rule.spec, facts)
-                and self.may_select(rule, facts, bytes_of(facts["name"]), facts["user"])]
+        return [
+            rule
+            for rule in self._registry.candidates(UPLOAD, facts, any_name=True)
+            if rule.spec.get("batch_marker")
+            and rule.name not in facts.get("chain", ())
+            and not is_marker(rule.spec, facts)
+            and self.may_select(rule, facts, bytes_of(facts["name"]), facts["user"])
+        ]
 
     def refused(self, facts: Facts, sequence: int = 0, reason: str = "did not pass inspection") -> None:
         """Notes that a file was not let through. `sequence` is its position, unless that is the current entry."""
@@ -78,7 +90,8 @@ class Collector:
         facts = facts | {"sequence": sequence or self._state.index}
         for rule in self.awaiting(facts):
             if (batch := self._batch_for(rule, where[0], facts)) and not self._store.entries(
-                    batch, "name = ? AND file_version >= ? AND ?", where[1], sequence, reason == NO_SPACE):
+                batch, "name = ? AND file_version >= ? AND ?", where[1], sequence, reason == NO_SPACE
+            ):
                 self._store.add_gap(batch, where[1], reason=reason)
 
     def left(self, record: dict[str, Any]) -> None:
@@ -86,8 +99,10 @@ class Collector:
         store, user, is_rename = self._store, record["user"] or "", record["kind"] == "rename"
         if not (store.select("1") and record["path"] and record["outcome"].startswith("ok")):
             return
-        old, new = (self._registry.facts(user=user, path=path or "", file="" if record["address"] else path or "")
-                    for path in (record["path"], is_rename and record["target"]))
+        old, new = (
+            self._registry.facts(user=user, path=path or "", file="" if record["address"] else path or "")
+            for path in (record["path"], is_rename and record["target"])
+        )
         where, target = (self._namespace.sent_names.locate(facts["file"]) for facts in (old, new))
         if where is None or (record["address"] and self._namespace.lookup(*where)):  # a rule records first
             return
@@ -102,8 +117,12 @@ class Collector:
                 store.remove(batch, entry, f"its sender has {'renamed' if is_rename else 'deleted'} it")
                 moved = entry.facts | {key: new[key] for key in ("path", "file", "name", "folder")}
                 moved |= {"sent_as": [], "sequence": self._state.index}
-                if (target and old["folder"] == new["folder"] and is_batched(rule.spec)
-                        and not self._uploads.unmet(rule, moved)):  # otherwise the rename is an upload, or no match
+                if (
+                    target
+                    and old["folder"] == new["folder"]
+                    and is_batched(rule.spec)
+                    and not self._uploads.unmet(rule, moved)
+                ):  # otherwise the rename is an upload, or no match
                     self.add(rule, [(moved, entry.file)], 0)
                 self._discard_if_empty(batch)
 
@@ -116,8 +135,9 @@ class Collector:
     def delayed(self, file: int, version: int, due_ms: int | None) -> None:
         """Follows a provisional upload: it is final at `due_ms` or, with None, its events are withdrawn."""
         store = self._store
-        for number, name in store.rows("SELECT event, name FROM batch_names WHERE file = ? AND due_ms > 0 "
-                                       "ORDER BY event, name", file):
+        for number, name in store.rows(
+            "SELECT event, name FROM batch_names WHERE file = ? AND due_ms > 0 ORDER BY event, name", file
+        ):
             (batch,) = store.select("event = ?", number)
             for entry in store.entries(batch, "name = ? AND ? IN (0, file_version)", name, version):
                 if due_ms is not None:
@@ -126,7 +146,8 @@ class Collector:
                     store.remove(batch, entry, "it was only a part of the upload")
                     store.add_gap(batch, name, self._state.index)
                 elif entry.due_ms > self._state.stamp_ms and not store.select(
-                        "parent = ? AND rule = ? AND event > ?", batch.parent, batch.rule, number):
+                    "parent = ? AND rule = ? AND event > ?", batch.parent, batch.rule, number
+                ):
                     store.add_gap(batch, name)
 
     def _add(self, rule: Rule, files: Files, due_ms: int) -> None:
@@ -144,8 +165,11 @@ class Collector:
             store.append(batch, files, due_ms)
             if batch.state == OPEN and MARKER in facts:
                 self._close(rule, batch, facts)
-            elif batch.state == OPEN and batch.files + len(files) >= self.max_files and (
-                    not rule.spec.get("batch_marker")):
+            elif (
+                batch.state == OPEN
+                and batch.files + len(files) >= self.max_files
+                and (not rule.spec.get("batch_marker"))
+            ):
                 store.close(batch)
 
     def _make_way(self, batch: Batch, facts: Facts, file: int) -> bool:
@@ -165,29 +189,52 @@ class Collector:
         if not (old and old.size and (root := self._namespace.sent_names.locate(f"/{tree}/_"))):
             return ""
         version = self._namespace.gate.protect_content(
-            root[0], f"/{path}", old.file_version, old.content, old.facts["digest"], FILE_MODE,
-            old.facts["time"] // 1000, max(period_ms(self._registry.all[batch.rule].spec), period_ms({})))
+            root[0],
+            f"/{path}",
+            old.file_version,
+            old.content,
+            old.facts["digest"],
+            FILE_MODE,
+            old.facts["time"] // 1000,
+            max(period_ms(self._registry.all[batch.rule].spec), period_ms({})),
+        )
         return f"; the trash has it as version {version}"
 
     def _fill_gap(self, batch: Batch, name: bytes) -> bool:
-        return bool(self._state.db.execute(
-            "DELETE FROM batch_gaps WHERE event = ? AND name = ? AND (reason = '' OR ?)",
-            (batch.event, name, batch.state == OPEN)).rowcount)
+        return bool(
+            self._state.db.execute(
+                "DELETE FROM batch_gaps WHERE event = ? AND name = ? AND (reason = '' OR ?)",
+                (batch.event, name, batch.state == OPEN),
+            ).rowcount
+        )
 
     def _batch_for(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
         """Returns the batch to which a file belongs, or None if that is new and the rule's queue is full."""
         store, sequence = self._store, facts.get("sequence") or self._state.index
-        batches = [Batch(*row) for row in store.rows(
-            "SELECT * FROM batches WHERE parent = ? AND rule = ? AND state != 'started' ORDER BY event DESC LIMIT ?",
-            parent, rule.name, MAX_EXAMINED)][::-1]
+        batches = [
+            Batch(*row)
+            for row in store.rows(
+                "SELECT * FROM batches WHERE parent = ? AND rule = ? AND state != 'started' ORDER BY event DESC LIMIT ?",
+                parent,
+                rule.name,
+                MAX_EXAMINED,
+            )
+        ][::-1]
         for batch in batches:
             if batch.state != OPEN and self._is_late_for(batch, facts, sequence, is_last=batch is batches[-1]):
                 return batch
         current = batches[-1] if batches and batches[-1].state == OPEN else self._open(rule, parent, facts)
         # A marker that is pending inspection has ended its batch, even if this file was inspected sooner.
-        for number, name, user in store.rows(
-                "SELECT id, name, user FROM held WHERE +parent = ? AND id > ? AND id < ? ORDER BY id", parent,
-                max((batch.marker for batch in batches), default=0), sequence) if rule.spec.get("batch_marker") else ():
+        for number, name, user in (
+            store.rows(
+                "SELECT id, name, user FROM held WHERE +parent = ? AND id > ? AND id < ? ORDER BY id",
+                parent,
+                max((batch.marker for batch in batches), default=0),
+                sequence,
+            )
+            if rule.spec.get("batch_marker")
+            else ()
+        ):
             if current and is_marker(rule.spec, {"name": text_of(name)}) and self.may_select(rule, facts, name, user):
                 self._close(rule, current, facts | beside(facts, text_of(name)) | {"sequence": number, "user": user})
                 store.add_gap(current, name, number)
@@ -195,21 +242,27 @@ class Collector:
         return current
 
     def _is_late_for(self, batch: Batch, facts: Facts, sequence: int, *, is_last: bool) -> bool:
-        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a placeholder.
-        """
+        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a placeholder."""
         store, name = self._store, bytes_of(facts["name"])
         same = store.entries(batch, "name = ?", name)
-        if MARKER in facts and not any(entry.position == MARKER_POSITION for entry in same) and store.rows(
-                "SELECT 1 FROM event_files WHERE event = ? AND step = 0 AND position = ?", batch.event,
-                MARKER_POSITION):
+        if (
+            MARKER in facts
+            and not any(entry.position == MARKER_POSITION for entry in same)
+            and store.rows(
+                "SELECT 1 FROM event_files WHERE event = ? AND step = 0 AND position = ?", batch.event, MARKER_POSITION
+            )
+        ):
             return False
         if batch.standing == SET_ASIDE and self._state.stamp_ms > store.event_of(batch).due_ms + LATE_MS:
             return sequence <= batch.marker
         if sequence <= batch.marker or store.rows(
-                "SELECT 1 FROM batch_gaps WHERE event = ? AND name = ? AND reason = ''", batch.event, name):
+            "SELECT 1 FROM batch_gaps WHERE event = ? AND name = ? AND reason = ''", batch.event, name
+        ):
             return True
-        return is_last and any(MARKER in facts or (
-            facts["size"] and not entry.size and entry.due_ms > self._state.stamp_ms) for entry in same)
+        return is_last and any(
+            MARKER in facts or (facts["size"] and not entry.size and entry.due_ms > self._state.stamp_ms)
+            for entry in same
+        )
 
     def _open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
         batch, subject = self._store.open(rule, parent, facts), f"batch missed {parent}"
@@ -225,33 +278,57 @@ class Collector:
         store.close(batch, marker)
         interrupted = store.rows(
             "SELECT a.name, u.name, a.id, '' FROM attempts a JOIN users u USING (uid) WHERE parent = ? AND +a.id > ? "
-            "AND +a.id < ? ORDER BY 1, 3 LIMIT ?", batch.parent,
-            max(event.version, self._events.mark(rule.name, subject)), sequence, MAX_GAPS)
+            "AND +a.id < ? ORDER BY 1, 3 LIMIT ?",
+            batch.parent,
+            max(event.version, self._events.mark(rule.name, subject)),
+            sequence,
+            MAX_GAPS,
+        )
         absent = [row for row in interrupted if not self._namespace.fresh.is_temporary(row[0])]
         absent += store.rows(
             "SELECT p.name, u.name, p.id * (file = 0 OR truncate), '' FROM uploads p JOIN users u USING (uid) WHERE "
             "parent = ?1 AND base >= 0 AND p.id < ?2 UNION ALL SELECT r.name, u.name, r.id, '' FROM resumable r JOIN "
             "users u USING (uid) WHERE parent = ?1 AND NOT is_complete AND r.id < ?2 ORDER BY 1, 3",
-            batch.parent, sequence)
+            batch.parent,
+            sequence,
+        )
         if rule.version != event.version:
-            absent += [(name, marker["user"], 0, NOT_COLLECTED) for name, size in store.rows(
-                "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) d "
-                "JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
-                "batch_names WHERE event = ? AND name = d.name) ORDER BY name LIMIT ?", batch.parent, MAX_FILES,
-                event.facts["index"], rule.version, batch.event, MAX_GAPS)
-                if not self._uploads.unmet(rule, marker | beside(marker, text_of(name)) | {"size": size})]
+            absent += [
+                (name, marker["user"], 0, NOT_COLLECTED)
+                for name, size in store.rows(
+                    "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) d "
+                    "JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
+                    "batch_names WHERE event = ? AND name = d.name) ORDER BY name LIMIT ?",
+                    batch.parent,
+                    MAX_FILES,
+                    event.facts["index"],
+                    rule.version,
+                    batch.event,
+                    MAX_GAPS,
+                )
+                if not self._uploads.unmet(rule, marker | beside(marker, text_of(name)) | {"size": size})
+            ]
         for name, user, since, reason in absent:
-            if (not is_marker(rule.spec, {"name": text_of(name)}) and self.may_select(rule, marker, name, user)
-                    and not (since and store.entries(batch, "name = ? AND file_version >= ?", name, since))):
+            if (
+                not is_marker(rule.spec, {"name": text_of(name)})
+                and self.may_select(rule, marker, name, user)
+                and not (since and store.entries(batch, "name = ? AND file_version >= ?", name, since))
+            ):
                 store.add_gap(batch, name, since, reason)
                 self._events.set_mark(rule.name, subject, sequence)  # so that the next batch ignores this attempt
         # The key of a delivered file ends with the ID of the event that has delivered it.
         source = self._events.get(int(marker["key"].rpartition("-")[2])) if marker.get("chain") else None
-        if source and source.state != DONE and source.rule != rule.name and any(
-                action["line"].startswith("unzip") for action in self._registry.spec_of(source.version)["actions"]):
+        if (
+            source
+            and source.state != DONE
+            and source.rule != rule.name
+            and any(action["line"].startswith("unzip") for action in self._registry.spec_of(source.version)["actions"])
+        ):
             store.update(batch, source=source.id)
 
     def _discard_if_empty(self, batch: Batch) -> None:
-        if self._store.select("event = ?1 AND state = 'open' AND files = 0 AND NOT EXISTS (SELECT 1 FROM batch_gaps "
-                              "WHERE event = ?1)", batch.event):
+        if self._store.select(
+            "event = ?1 AND state = 'open' AND files = 0 AND NOT EXISTS (SELECT 1 FROM batch_gaps WHERE event = ?1)",
+            batch.event,
+        ):
             self._events.delete(self._store.event_of(batch))

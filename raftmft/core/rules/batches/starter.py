@@ -60,19 +60,34 @@ class Readiness(NamedTuple):
 class Starter:
     """Applies the commands for batches. The leader asks `can_advance` about the closed ones."""
 
-    def __init__(self, context: Context, namespace: Namespace, registry: RuleRegistry, events: Events,
-                 attempts: Attempts, store: BatchStore, collector: Collector) -> None:
+    def __init__(
+        self,
+        context: Context,
+        namespace: Namespace,
+        registry: RuleRegistry,
+        events: Events,
+        attempts: Attempts,
+        store: BatchStore,
+        collector: Collector,
+    ) -> None:
         self._state, self._audit, self._namespace, self._registry = context.state, context.audit, namespace, registry
         self._events, self._attempts, self.store, self.collector = events, attempts, store, collector
-        self.handlers: Handlers = {BatchesDue: self._close_due, BatchesStart: self._start_all, BatchClose: self._force,
-                                   BatchesLack: self._lack}
+        self.handlers: Handlers = {
+            BatchesDue: self._close_due,
+            BatchesStart: self._start_all,
+            BatchClose: self._force,
+            BatchesLack: self._lack,
+        }
 
     def readiness(self, batch: Batch, now_ms: int) -> Readiness:
         """Examines a batch that has not started."""
         spec = self._registry.all[batch.rule].spec
         if batch.state == OPEN:
-            ends = [f"{words} {spec[field]}" for field, words in (
-                ("batch_marker", "the marker"), ("batch_schedule", "the schedule")) if spec.get(field)]
+            ends = [
+                f"{words} {spec[field]}"
+                for field, words in (("batch_marker", "the marker"), ("batch_schedule", "the schedule"))
+                if spec.get(field)
+            ]
             return Readiness(" or ".join(ends) or f"raftmft event close {batch.event}", {})
         waits_for, lost = "", {}
         for name, reason, is_arriving, has_arrived in self.store.rows(_GAPS, batch.event, batch.parent):
@@ -90,35 +105,55 @@ class Starter:
 
     def due(self, rule: str, due_ms: int, now_ms: int) -> list[Batch]:
         """Returns some of a rule's open batches that began before a scheduled time, or seemingly in the future."""
-        return [Batch(*row) for comparison, time_ms in (("<", due_ms), (">", now_ms + AHEAD_MS))
-                for row in self.store.rows(f"SELECT * FROM batches WHERE rule = ? AND state = 'open' AND since_ms "
-                                           f"{comparison} ? ORDER BY since_ms, event LIMIT ?", rule, time_ms, AT_ONCE)]
+        return [
+            Batch(*row)
+            for comparison, time_ms in (("<", due_ms), (">", now_ms + AHEAD_MS))
+            for row in self.store.rows(
+                f"SELECT * FROM batches WHERE rule = ? AND state = 'open' AND since_ms "
+                f"{comparison} ? ORDER BY since_ms, event LIMIT ?",
+                rule,
+                time_ms,
+                AT_ONCE,
+            )
+        ]
 
     def _unfinished(self, batch: Batch, now_ms: int) -> str:
         store, rule = self.store, self._registry.all[batch.rule]
         if batch.source:
             return f"event {batch.source}, which unpacks its files"
-        pending = store.rows("SELECT name, user FROM held WHERE parent = ? AND +id < ? ORDER BY name", batch.parent,
-                             batch.marker)
+        pending = store.rows(
+            "SELECT name, user FROM held WHERE parent = ? AND +id < ? ORDER BY name", batch.parent, batch.marker
+        )
         facts = store.event_of(batch).facts if pending else {}
         for name, user in pending:
             if self.collector.may_select(rule, facts, name, user):
                 return f"the inspection of {text_of(name)}"
-        for name, in store.rows("SELECT name FROM batch_names INDEXED BY batch_names_due WHERE event = ?1 AND "
-                                "due_ms > 0 AND due_ms > ?2 AND due_ms - ?2 NOT BETWEEN ?3 AND ?4 LIMIT 1",
-                                batch.event, now_ms, 6 * AHEAD_MS, HELD_MS // 2):
+        for (name,) in store.rows(
+            "SELECT name FROM batch_names INDEXED BY batch_names_due WHERE event = ?1 AND "
+            "due_ms > 0 AND due_ms > ?2 AND due_ms - ?2 NOT BETWEEN ?3 AND ?4 LIMIT 1",
+            batch.event,
+            now_ms,
+            6 * AHEAD_MS,
+            HELD_MS // 2,
+        ):
             return f"the end of the upload of {text_of(name)}"
         return ""
 
     def _names(self, batch: Batch) -> str:
-        names = [one.facts["name"] for one in self._events.files.page(
-            self.store.event_of(batch), 0, 0, min(batch.files, MAX_NAMES))]
-        return "\n".join(names[:bisect(list(accumulate(len(name) + 1 for name in names)), MAX_NAMES_CHARS)])
+        names = [
+            one.facts["name"]
+            for one in self._events.files.page(self.store.event_of(batch), 0, 0, min(batch.files, MAX_NAMES))
+        ]
+        return "\n".join(names[: bisect(list(accumulate(len(name) + 1 for name in names)), MAX_NAMES_CHARS)])
 
     def earlier(self, batch: Batch) -> str:
         """Describes the batch of the same directory that must end before this one runs, or returns ""."""
-        for other in self._neighbor(batch, IN_LINE, "(state = 'started' OR state = 'closed' AND event < ?)",
-                                    0 if batch.state == STARTED else batch.event):
+        for other in self._neighbor(
+            batch,
+            IN_LINE,
+            "(state = 'started' OR state = 'closed' AND event < ?)",
+            0 if batch.state == STARTED else batch.event,
+        ):
             if self.store.event_of(other).state == FAILED:
                 return f"event {other.event}, a partly delivered batch that has failed"
             return f"event {other.event}, {'an earlier' if other.event < batch.event else 'a running'} batch"
@@ -126,21 +161,31 @@ class Starter:
 
     def _left_behind(self, batch: Batch, marker: str) -> dict[bytes, str]:
         """Finds a file of a failed batch that this marker announces, because it is alone or is named after the file."""
-        for number, in self.store.rows(
-                "SELECT event FROM batches WHERE rule = ? AND directory = ? AND standing = ? AND event < ? ORDER BY "
-                "event DESC LIMIT ?", batch.rule, batch.directory, SET_ASIDE, batch.event,
-                MAX_FAILED if batch.marker > 1 else 0):
+        for (number,) in self.store.rows(
+            "SELECT event FROM batches WHERE rule = ? AND directory = ? AND standing = ? AND event < ? ORDER BY "
+            "event DESC LIMIT ?",
+            batch.rule,
+            batch.directory,
+            SET_ASIDE,
+            batch.event,
+            MAX_FAILED if batch.marker > 1 else 0,
+        ):
             if not batch.files:
                 return {b"": f"it has only a marker, and batch {number} before it has failed"}
-            for name, in self.store.rows("SELECT json_extract(facts, '$.name') FROM event_files WHERE event = ? AND "
-                                         "step = 0 ORDER BY position DESC LIMIT ?", number, MAX_NAMES):
+            for (name,) in self.store.rows(
+                "SELECT json_extract(facts, '$.name') FROM event_files WHERE event = ? AND "
+                "step = 0 ORDER BY position DESC LIMIT ?",
+                number,
+                MAX_NAMES,
+            ):
                 if is_named_after(marker, name) and not self.store.entries(batch, "name = ?", bytes_of(name)):
                     return {bytes_of(name): f"is in batch {number}, which has failed"}
         return {}
 
     def _neighbor(self, batch: Batch, standing: int, where: str = "1", *values: int) -> list[Batch]:
-        return self.store.select(f"rule = ? AND directory = ? AND standing = ? AND {where}", batch.rule,
-                                 batch.directory, standing, *values)
+        return self.store.select(
+            f"rule = ? AND directory = ? AND standing = ? AND {where}", batch.rule, batch.directory, standing, *values
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def changed(self, event: Event, state: str) -> None:
@@ -164,8 +209,12 @@ class Starter:
         """Follows any event that is done or deleted."""
         store = self.store
         if not is_done:
-            store.rows("INSERT OR REPLACE INTO batch_gaps SELECT event, x'', 0, ? FROM batches WHERE source = ? AND "
-                       "source > 0", f"event {event.id}, which unpacked its files, was dropped", event.id)
+            store.rows(
+                "INSERT OR REPLACE INTO batch_gaps SELECT event, x'', 0, ? FROM batches WHERE source = ? AND "
+                "source > 0",
+                f"event {event.id}, which unpacked its files, was dropped",
+                event.id,
+            )
         store.rows("UPDATE batches SET source = 0 WHERE source = ? AND source > 0", event.id)
         if not event.file and (batch := store.get(event.id)):
             store.forget_names(batch)
@@ -201,11 +250,19 @@ class Starter:
             waits_for, lost = self.readiness(batch, self._state.stamp_ms)
             if waits_for:
                 continue
-            facts = event.facts | {"index": self._state.index, "count": batch.files, "size": batch.size,
-                                   "names": self._names(batch)}
+            facts = event.facts | {
+                "index": self._state.index,
+                "count": batch.files,
+                "size": batch.size,
+                "names": self._names(batch),
+            }
             self._events.restate(event, facts)
-            store.audit(batch, facts, BATCH_CLOSED,  # a resend reads these numbers
-                        f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}")
+            store.audit(
+                batch,
+                facts,
+                BATCH_CLOSED,  # a resend reads these numbers
+                f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}",
+            )
             if lost := lost or self._left_behind(batch, event.facts["name"]):
                 self._fail(batch, lost)
             elif not batch.files and not batch.marker:
@@ -220,8 +277,10 @@ class Starter:
             self.store.add_gap(batch, name, reason=reason or NOT_UPLOADED)
         first = min(lost)
         cause = f"{clipped(text_of(first))} {lost[first] or NOT_UPLOADED}".strip()
-        error = (f"the batch is incomplete: {cause}{f' (and {len(lost) - 1} more)' * (len(lost) > 1)}; drop it, or "
-                 f"deliver it as it is with raftmft event close {batch.event}")
+        error = (
+            f"the batch is incomplete: {cause}{f' (and {len(lost) - 1} more)' * (len(lost) > 1)}; drop it, or "
+            f"deliver it as it is with raftmft event close {batch.event}"
+        )
         event = self.store.event_of(batch)
         self._attempts.record(event, "", ActionResult(GAVE_UP, error))
         self._events.step(EventStep(event.id, event.turn, error))
@@ -229,8 +288,11 @@ class Starter:
     def _force(self, command: BatchClose) -> dict[str, Any]:
         store = self.store
         if (batch := store.unstarted(command.event)) is None:
-            raise Refuse(Code.CONFLICT, f"event {command.event} is not a batch that is waiting for files; see raftmft "
-                                        f"event show {command.event}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"event {command.event} is not a batch that is waiting for files; see raftmft "
+                f"event show {command.event}",
+            )
         if batch.state == OPEN:
             store.close(batch)
         for entry in store.entries(batch, "due_ms > ?", self._state.stamp_ms + HELD_MS // 2):
@@ -239,6 +301,8 @@ class Starter:
         store.update(batch, marker=min(batch.marker, 1), source=0)  # no pending file precedes sequence 1
         if store.event_of(batch).state == FAILED:
             self._events.retry(EventRetry((batch.event,), actor=command.actor))
-        self._audit.admin(clipped(f"event close {batch.event}: the batch of rule {batch.rule} in {batch.directory}"),
-                          actor=command.actor)
+        self._audit.admin(
+            clipped(f"event close {batch.event}: the batch of rule {batch.rule} in {batch.directory}"),
+            actor=command.actor,
+        )
         return {"events": 1}

@@ -74,8 +74,10 @@ class BatchStore:
 
     def select(self, where: str, *values: Any, limit: int = 1) -> list[Batch]:
         """Returns the oldest batches that meet a condition."""
-        return [Batch(*row) for row in self.rows(f"SELECT * FROM batches WHERE {where} ORDER BY event LIMIT {limit}",
-                                                 *values)]
+        return [
+            Batch(*row)
+            for row in self.rows(f"SELECT * FROM batches WHERE {where} ORDER BY event LIMIT {limit}", *values)
+        ]
 
     def get(self, number: int) -> Batch | None:
         """Returns the batch of an event, or None if the event is no batch or is finished."""
@@ -93,9 +95,15 @@ class BatchStore:
 
     def entries(self, batch: Batch, where: str, *values: Any) -> list[Entry]:
         """Returns the files that meet a condition and are still at their names."""
-        return [Entry(*(*row[:3], json.loads(row[3]), *row[4:])) for row in self.rows(
-            "SELECT name, position, due_ms, facts, file, file_version, size FROM batch_names CROSS JOIN event_files "
-            f"USING (event, position, file) WHERE step = 0 AND event = ? AND {where}", batch.event, *values)]
+        return [
+            Entry(*(*row[:3], json.loads(row[3]), *row[4:]))
+            for row in self.rows(
+                "SELECT name, position, due_ms, facts, file, file_version, size FROM batch_names CROSS JOIN event_files "
+                f"USING (event, position, file) WHERE step = 0 AND event = ? AND {where}",
+                batch.event,
+                *values,
+            )
+        ]
 
     def late(self, before_ms: int) -> list[tuple[str, int, int]]:
         """Returns each rule that has had batches waiting since before this time, their number, and the oldest.
@@ -106,7 +114,9 @@ class BatchStore:
             "SELECT rule, sum(number), min(oldest) FROM (SELECT rule, state, count(*) AS number, min(event) AS oldest "
             "FROM batches WHERE state != 'started' AND since_ms < ? AND NOT standing GROUP BY rule, state) CROSS JOIN "
             "rules ON name = rule CROSS JOIN rule_specs USING (version) WHERE state = 'closed' OR "
-            "json_extract(spec, '$.batch_schedule') IS NULL GROUP BY rule ORDER BY 3", before_ms)
+            "json_extract(spec, '$.batch_schedule') IS NULL GROUP BY rule ORDER BY 3",
+            before_ms,
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
@@ -133,10 +143,19 @@ class BatchStore:
         lane = facts["user"] if events.order.is_by_sender(batch.rule) else ""
         self.forget_names(batch)
         self.update(batch, state=STARTED, standing=IN_LINE)
-        self.rows("UPDATE events SET version = ?, lane = ?, blocked = ?, sequence = ?, error = '' WHERE id = ?",
-                  version, lane, bool(lane), facts["sequence"], batch.event)
-        self.rows("UPDATE events SET destination = ? WHERE id = ?",
-                  events.destinations.target(version, event.step).name, batch.event)
+        self.rows(
+            "UPDATE events SET version = ?, lane = ?, blocked = ?, sequence = ?, error = '' WHERE id = ?",
+            version,
+            lane,
+            bool(lane),
+            facts["sequence"],
+            batch.event,
+        )
+        self.rows(
+            "UPDATE events SET destination = ? WHERE id = ?",
+            events.destinations.target(version, event.step).name,
+            batch.event,
+        )
         events.order.update(event := self.event_of(batch))
         events.stirred.add((event.member, batch.rule))
 
@@ -156,10 +175,16 @@ class BatchStore:
             own = _named(marker, marker["name"]) | ({REQUEST: marker[REQUEST]} if REQUEST in marker else {})
             own["arrival"] = max(event.facts.get("arrival", 0), arrival_of(marker | {"index": state.index}))
         directory = own["file"].rpartition("/")[0]
-        self._events.restate(event, event.facts | own | {BATCH: directory, "time": state.now_ms,
-                                                         "sequence": state.index})
-        self.update(batch, state=CLOSED, since_ms=state.stamp_ms, directory=directory,
-                    marker=marker.get("sequence", state.index) if marker else 0)
+        self._events.restate(
+            event, event.facts | own | {BATCH: directory, "time": state.now_ms, "sequence": state.index}
+        )
+        self.update(
+            batch,
+            state=CLOSED,
+            since_ms=state.stamp_ms,
+            directory=directory,
+            marker=marker.get("sequence", state.index) if marker else 0,
+        )
 
     def append(self, batch: Batch, files: Sequence[tuple[Facts, int]], due_ms: int) -> None:
         """Adds either one marker or any number of other files, each given by its facts and its inode."""
@@ -169,20 +194,27 @@ class BatchStore:
         db.executemany(
             "INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids) "
             "SELECT ?, 0, ?, ?, id, version, uid, size, depth, ids FROM inodes WHERE id = ?",
-            [(batch.event, at, _encode(facts | stamp), file) for at, (facts, file) in placed])
-        db.executemany("INSERT OR REPLACE INTO batch_names VALUES (?,?,?,?,?)",
-                       [(batch.event, bytes_of(facts["name"]), at, file, due_ms) for at, (facts, file) in placed])
+            [(batch.event, at, _encode(facts | stamp), file) for at, (facts, file) in placed],
+        )
+        db.executemany(
+            "INSERT OR REPLACE INTO batch_names VALUES (?,?,?,?,?)",
+            [(batch.event, bytes_of(facts["name"]), at, file, due_ms) for at, (facts, file) in placed],
+        )
         # An archive of the batch is as new as its newest file, even if a retry or `rule run` has collected it later.
         arrival, newest = max((arrival_of(facts | stamp), file) for facts, file in files)
-        for version, in self.rows("SELECT version FROM inodes WHERE id = ?", newest):
+        for (version,) in self.rows("SELECT version FROM inodes WHERE id = ?", newest):
             self._deliveries.note_arrival(version, arrival)
         if batch.state == OPEN and arrival > (event := self.event_of(batch)).facts.get("arrival", 0):
             self._events.restate(event, event.facts | {"arrival": arrival})
         if is_marker:
             self.audit(batch, files[0][0] | stamp, FILE_ADDED)
             return
-        self.rows("UPDATE batches SET files = files + ?1, used = used + ?1, size = size + ?2 WHERE event = ?3",
-                  len(files), sum(facts["size"] for facts, _ in files), batch.event)
+        self.rows(
+            "UPDATE batches SET files = files + ?1, used = used + ?1, size = size + ?2 WHERE event = ?3",
+            len(files),
+            sum(facts["size"] for facts, _ in files),
+            batch.event,
+        )
         if len(files) == 1:
             self.record(batch._replace(used=batch.used + 1), 1)
 
@@ -191,8 +223,11 @@ class BatchStore:
         self._events.files.remove(batch.event, 0, entry.position)
         self.detach(batch, entry.name)
         if entry.position != MARKER_POSITION:
-            self.rows("UPDATE batches SET files = files - 1, size = size - ? WHERE event = ?", entry.facts["size"],
-                      batch.event)
+            self.rows(
+                "UPDATE batches SET files = files - 1, size = size - ? WHERE event = ?",
+                entry.facts["size"],
+                batch.event,
+            )
         self.audit(batch, entry.facts, FILE_REMOVED, why)
 
     def detach(self, batch: Batch, name: bytes) -> None:
@@ -208,23 +243,34 @@ class BatchStore:
 
     def restored(self) -> None:
         """Keeps the markers of the open batches of a restored state from announcing files that were lost."""
-        self.rows("INSERT OR IGNORE INTO batch_gaps SELECT event, x'', 0, ? FROM batches WHERE state = 'open'",
-                  "it was restored, and may lack files that arrived after the backup")
+        self.rows(
+            "INSERT OR IGNORE INTO batch_gaps SELECT event, x'', 0, ? FROM batches WHERE state = 'open'",
+            "it was restored, and may lack files that arrived after the backup",
+        )
 
     def record(self, batch: Batch, limit: int) -> int:
         """Audits the joining of up to `limit` further files, and returns their number."""
         end = min(batch.used, batch.recorded + limit)
-        for text, in self.rows("SELECT facts FROM event_files WHERE event = ? AND step = 0 AND position >= ? AND "
-                               "position < ? ORDER BY position", batch.event, batch.recorded, end):
+        for (text,) in self.rows(
+            "SELECT facts FROM event_files WHERE event = ? AND step = 0 AND position >= ? AND "
+            "position < ? ORDER BY position",
+            batch.event,
+            batch.recorded,
+            end,
+        ):
             self.audit(batch, json.loads(text), FILE_ADDED)
         self.update(batch, recorded=end)
         return end - batch.recorded
 
     def audit(self, batch: Batch, facts: Facts, change: str, detail: str = "") -> None:
         """Records a change of the batch, or of the file with these facts."""
-        self._audit.record(ACTION, user=f"rule:{batch.rule}", path=facts["file"],
-                           target=BatchChange(batch.event, facts["index"], change).text,
-                           outcome=f"ok: {detail}" if detail else "ok")
+        self._audit.record(
+            ACTION,
+            user=f"rule:{batch.rule}",
+            path=facts["file"],
+            target=BatchChange(batch.event, facts["index"], change).text,
+            outcome=f"ok: {detail}" if detail else "ok",
+        )
 
     def forget_names(self, batch: Batch) -> None:
         """Deletes what is needed only until a batch starts."""

@@ -36,15 +36,19 @@ class Claims:
 
     def holder(self, file: Event, place: bytes) -> Event | None:
         """Returns the other event whose attempt has claimed a place, if there is one."""
-        others = (self._events.get(record.event) for record in self._deliveries.at(place)
-                  if record.turn is not None and record.event != file.id)
+        others = (
+            self._events.get(record.event)
+            for record in self._deliveries.at(place)
+            if record.turn is not None and record.event != file.id
+        )
         return next((other for other in others if other and other.state == WAITING), None)
 
     def may_be_outdated(self, file: Event, place: bytes) -> bool:
         """Returns whether a claim to replace the file at a place would be refused because of the file's age."""
         records = self._deliveries.at(place)
         return self._is_too_old(file, records) or any(
-            self._skips.newer(file, records, stage) for stage in (SENT, DELIVERED))
+            self._skips.newer(file, records, stage) for stage in (SENT, DELIVERED)
+        )
 
     def _is_too_old(self, file: Event, records: list[Record]) -> bool:
         return self._skips.predates_records(file) and all(one.stage != DELIVERED for one in records)
@@ -64,12 +68,14 @@ class Claims:
             if error.endswith(FORCE) and not self._skips.keep(file, command.result):  # a resend needs the content
                 return {"again": True}
             return {"error": error, "final": is_final, "is_held": self.holder(file, command.place) is not None}
-        own = Record.of(file, command.place)._replace(stage=SENT if command.is_sent else WRITING, turn=event.turn,
-                                                      temporary=command.temporary)
+        own = Record.of(file, command.place)._replace(
+            stage=SENT if command.is_sent else WRITING, turn=event.turn, temporary=command.temporary
+        )
         for record in records:
             if record.stage == WRITING and record.event != event.id:  # what it has written cannot be resumed now
-                self._state.db.execute("UPDATE events SET progress = '' WHERE id = ? AND step = ?",
-                                       (record.event, record.step - 1))
+                self._state.db.execute(
+                    "UPDATE events SET progress = '' WHERE id = ? AND step = ?", (record.event, record.step - 1)
+                )
                 self._deliveries.delete(record)
         self._deliveries.put(own)
         self._skips.note_arrival(file)
@@ -90,8 +96,9 @@ class Claims:
             return None
         else:
             cause = f"event {other.id} is pushing to the same path"
-        is_behind = other.blocked and other.rule == file.rule and (
-            (other.lane or other.session) == (file.lane or file.session))
+        is_behind = (
+            other.blocked and other.rule == file.rule and ((other.lane or other.session) == (file.lane or file.session))
+        )
         if other.state != WAITING or is_behind:
             return f"{cause}; retry this event when event {other.id} is done", True
         return f"{cause}; this event waits for its outcome", False

@@ -73,29 +73,43 @@ class Deliveries:
 
     def at(self, place: bytes) -> list[Record]:
         """Returns the records of a place, newest first."""
-        return list(map(Record._make, self._state.db.execute(
-            "SELECT * FROM deliveries WHERE place = ? ORDER BY arrival DESC, event DESC", (place,))))
+        return list(
+            map(
+                Record._make,
+                self._state.db.execute(
+                    "SELECT * FROM deliveries WHERE place = ? ORDER BY arrival DESC, event DESC", (place,)
+                ),
+            )
+        )
 
     def before_renames(self, event: Event, location: str) -> list[Record]:
         """Returns the records that a location got under its former names."""
         records = []
         for index, moves in event.facts.get(FORMER_LOCATIONS, ()):
-            location = next((old + location[len(new):] for new, old in moves if location.startswith(f"{new}/")),
-                            location)
+            location = next(
+                (old + location[len(new) :] for new, old in moves if location.startswith(f"{new}/")), location
+            )
             records += [record for record in self.at(place_of(location)) if record.arrival < index]
         return records
 
     def current(self, location: str) -> Record | None:
         """Describes the file at a location. Its arrival is 0 if no user has written it and it has no record."""
         where, place = self._namespace.sent_names.locate(location), place_of(location)
-        row = where and self._state.db.execute(
-            "SELECT version, size, gid > 0 OR version != id FROM dentries JOIN inodes ON id = inode "
-            "WHERE parent = ? AND name = ? AND version > 0", where).fetchone()
+        row = (
+            where
+            and self._state.db.execute(
+                "SELECT version, size, gid > 0 OR version != id FROM dentries JOIN inodes ON id = inode "
+                "WHERE parent = ? AND name = ? AND version > 0",
+                where,
+            ).fetchone()
+        )
         if not row:
             return None
         version, size, is_uploaded = row
-        return next((record for record in self.at(place) if record.version == version),
-                    Record(place, version if is_uploaded else 0, 0, 0, size, version=version))
+        return next(
+            (record for record in self.at(place) if record.version == version),
+            Record(place, version if is_uploaded else 0, 0, 0, size, version=version),
+        )
 
     def arrival_at(self, location: str) -> int:
         """Returns the arrival of the file at a location, its version if that is unknown, or 0 if there is no file."""
@@ -105,8 +119,13 @@ class Deliveries:
 
     def has_delivered(self, event: int, step: int) -> bool:
         """Returns whether a step has delivered a file that no rule has replaced since."""
-        return self._state.db.execute("SELECT 1 FROM deliveries WHERE event = ? AND turn IS NULL AND step = ? AND "
-                                      "stage = ? LIMIT 1", (event, step, DELIVERED)).fetchone() is not None
+        return (
+            self._state.db.execute(
+                "SELECT 1 FROM deliveries WHERE event = ? AND turn IS NULL AND step = ? AND stage = ? LIMIT 1",
+                (event, step, DELIVERED),
+            ).fetchone()
+            is not None
+        )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def put(self, record: Record) -> None:
@@ -114,9 +133,11 @@ class Deliveries:
         db = self._state.db
         if record.stage == DELIVERED:
             db.execute("DELETE FROM deliveries WHERE place = ? AND arrival <= ?", record[:2])
-        db.execute("INSERT INTO deliveries VALUES (?,?,?,?,?,?,?,?,?) ON CONFLICT (place, arrival, event) DO UPDATE "
-                   "SET stage = max(stage, excluded.stage), turn = excluded.turn, temporary = excluded.temporary",
-                   record)
+        db.execute(
+            "INSERT INTO deliveries VALUES (?,?,?,?,?,?,?,?,?) ON CONFLICT (place, arrival, event) DO UPDATE "
+            "SET stage = max(stage, excluded.stage), turn = excluded.turn, temporary = excluded.temporary",
+            record,
+        )
 
     def note_arrival(self, version: int, arrival: int) -> None:
         """Remembers if a file arrived later than its version, as by a rename, so that `rule run` gives it the same
@@ -148,10 +169,15 @@ class Deliveries:
         excess, needed = count - self.max_records, [self._state.index]
         if excess <= 0:
             excess = count - self.kept_records
-            needed += [arrival_of(json.loads(facts)) for state in (WAITING, FAILED) for facts, in db.execute(
-                "SELECT facts FROM events WHERE state = ? ORDER BY id LIMIT 1", (state,))]
-        rows = db.execute("SELECT * FROM deliveries WHERE arrival < ? ORDER BY arrival, place, event LIMIT ?",
-                          (min(needed), min(excess, SWEEP_AT_ONCE))).fetchall()
+            needed += [
+                arrival_of(json.loads(facts))
+                for state in (WAITING, FAILED)
+                for (facts,) in db.execute("SELECT facts FROM events WHERE state = ? ORDER BY id LIMIT 1", (state,))
+            ]
+        rows = db.execute(
+            "SELECT * FROM deliveries WHERE arrival < ? ORDER BY arrival, place, event LIMIT ?",
+            (min(needed), min(excess, SWEEP_AT_ONCE)),
+        ).fetchall()
         for record in map(Record._make, rows):
             self.delete(record)
         if rows:

@@ -32,18 +32,32 @@ TOO_OLD = "this file is older than the records of deliveries, so it might replac
 class Skips:
     """Applies EventSkip. A `file` is an event with the file that its current turn delivers."""
 
-    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events, attempts: Attempts,
-                 deliveries: Deliveries) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        registry: RuleRegistry,
+        events: Events,
+        attempts: Attempts,
+        deliveries: Deliveries,
+    ) -> None:
         self._state, self._namespace, self._registry = state, namespace, registry
         self._events, self._attempts, self.deliveries = events, attempts, deliveries
         self.handlers: Handlers = {EventSkip: self._skip_notification}
 
     def steps(self, event: int) -> dict[int, str]:
         """Returns the steps (counted from 1) that have skipped a file, each with a description."""
-        rows = self._state.db.execute("SELECT step, files, reason FROM superseded WHERE event = ? AND step > 0 "
-                                      "ORDER BY step", (event,)) if self.deliveries.is_on else ()
-        return {step: f"step {step} skipped {reason}" + (f", and {counted(files - 1, 'more file')}" * (files > 1))
-                for step, files, reason in rows}
+        rows = (
+            self._state.db.execute(
+                "SELECT step, files, reason FROM superseded WHERE event = ? AND step > 0 ORDER BY step", (event,)
+            )
+            if self.deliveries.is_on
+            else ()
+        )
+        return {
+            step: f"step {step} skipped {reason}" + (f", and {counted(files - 1, 'more file')}" * (files > 1))
+            for step, files, reason in rows
+        }
 
     def undelivered_steps(self, event: int) -> list[int]:
         """Returns the steps all of whose files were superseded."""
@@ -55,8 +69,14 @@ class Skips:
         One empty file may replace another: nothing is lost, and it is probably the marker of data that was delivered.
         """
         is_signal = not file.size and not (MARKER in file.facts and file.step + 1 in self.undelivered_steps(file.id))
-        return next((record for record in records if record.stage == stage and record.arrival > arrival_of(file.facts)
-                     and (record.size or not is_signal)), None)
+        return next(
+            (
+                record
+                for record in records
+                if record.stage == stage and record.arrival > arrival_of(file.facts) and (record.size or not is_signal)
+            ),
+            None,
+        )
 
     def newer_at(self, file: Event, location: str) -> Record | None:
         """Like `newer`, for a location in the cluster. Raises Refuse if the answer has been forgotten."""
@@ -71,8 +91,11 @@ class Skips:
 
     def predates_records(self, file: Event) -> bool:
         """Returns whether a newer delivery may lack a record, which has expired or was due below level 14."""
-        return arrival_of(file.facts) < self.deliveries.horizon or bool(self._state.db.execute(
-            "SELECT 1 FROM superseded WHERE event = ? AND step = -1 AND files > ?", (file.id, file.step)).fetchone())
+        return arrival_of(file.facts) < self.deliveries.horizon or bool(
+            self._state.db.execute(
+                "SELECT 1 FROM superseded WHERE event = ? AND step = -1 AND files > ?", (file.id, file.step)
+            ).fetchone()
+        )
 
     def doubt_ms(self, file: Event, location: str) -> int:
         """Returns how long to keep the file at a location if it might be the newer one, and otherwise 0."""
@@ -87,15 +110,20 @@ class Skips:
         Returns None if the command must be proposed again. Raises Refuse.
         """
         if MARKER in file.facts and self.deliveries.has_delivered(file.id, file.step + 1):
-            raise Refuse(Code.INVALID, "the batch's files were delivered, but its marker would replace that of the "
-                                       f"newer {newer.text}; {FORCE}")
+            raise Refuse(
+                Code.INVALID,
+                "the batch's files were delivered, but its marker would replace that of the "
+                f"newer {newer.text}; {FORCE}",
+            )
         if not (kept := self.keep(file, result)):
             return None
         reason = f"superseded by the newer {newer.text}"
         if (other := self._events.get(newer.event)) and is_resent(other.facts):  # a forced arrival is no transfer's ID
             reason = f"superseded by the {other.facts[REQUEST]} (event {other.id})"
-        self._state.db.execute("INSERT INTO superseded VALUES (?,?,1,?) ON CONFLICT (event, step) DO UPDATE SET "
-                               "files = files + 1", (file.id, file.step + 1, f"{clipped(name)}, {reason}"))
+        self._state.db.execute(
+            "INSERT INTO superseded VALUES (?,?,1,?) ON CONFLICT (event, step) DO UPDATE SET files = files + 1",
+            (file.id, file.step + 1, f"{clipped(name)}, {reason}"),
+        )
         return ActionResult(SKIPPED, f"{reason}; {kept}")
 
     def note_arrival(self, file: Event) -> None:
@@ -126,10 +154,21 @@ class Skips:
         root = namespace.sent_names.locate(f"/{tree}/_")
         # Unless a rule has moved the file, another tree of this name belongs to a new owner.
         if root is None or (namespace.tree_of(root[0]) != source.tree and "chain" not in facts):
-            raise Refuse(Code.INVALID, f"this file might replace a newer one, and /{tree} was removed, so its trash "
-                                       "cannot keep it; drop the event")
-        return namespace.gate.protect_content(root[0], f"/{path}", source.file_version, source.content, facts["digest"],
-                                              FILE_MODE, facts["time"] // 1000, self._period_ms(source))
+            raise Refuse(
+                Code.INVALID,
+                f"this file might replace a newer one, and /{tree} was removed, so its trash "
+                "cannot keep it; drop the event",
+            )
+        return namespace.gate.protect_content(
+            root[0],
+            f"/{path}",
+            source.file_version,
+            source.content,
+            facts["digest"],
+            FILE_MODE,
+            facts["time"] // 1000,
+            self._period_ms(source),
+        )
 
     def _period_ms(self, event: Event) -> int:
         return max(period_ms(self._registry.spec_of(event.version)), period_ms({}))

@@ -86,12 +86,20 @@ class Destination(NamedTuple):
         count = self.failures
         if result == REFUSED:  # neither an earlier outage nor an administrator's probes lengthen the delay
             delays = MAIL_LOGIN_DELAYS_MS if self.name == CLUSTER_MAIL else LOGIN_DELAYS_MS
-            count = min(self.refusals, sum(now_ms - since_ms >= max(delay - MAX_SKEW_MS, delay // 3)
-                                           for delay in delays))
+            count = min(
+                self.refusals, sum(now_ms - since_ms >= max(delay - MAX_SKEW_MS, delay // 3) for delay in delays)
+            )
         return self._replace(
-            result=result, failures=self.failures + 1, refusals=self.refusals + (result == REFUSED), files=files,
-            subjects=subjects, since_ms=since_ms, failed_ms=now_ms, rule="",
-            retry_ms=now_ms + delays[min(count, len(delays) - 1)])
+            result=result,
+            failures=self.failures + 1,
+            refusals=self.refusals + (result == REFUSED),
+            files=files,
+            subjects=subjects,
+            since_ms=since_ms,
+            failed_ms=now_ms,
+            rule="",
+            retry_ms=now_ms + delays[min(count, len(delays) - 1)],
+        )
 
     def reached(self, now_ms: int, *, needs_member: bool) -> Destination:
         """Returns the state after an answer.
@@ -100,8 +108,16 @@ class Destination(NamedTuple):
         until its delay ends, and limits the destination to one attempt at a time, which can use that session.
         """
         keeps_member = needs_member or self.failures or abs(now_ms - self.failed_ms) < KEEP_MEMBER_MS
-        return self._replace(member=self.member if keeps_member else "", result="", error="", failures=0, files="",
-                             subjects="", rule="", refusals=self.refusals if self.is_backing_off(now_ms) else 0)
+        return self._replace(
+            member=self.member if keeps_member else "",
+            result="",
+            error="",
+            failures=0,
+            files="",
+            subjects="",
+            rule="",
+            refusals=self.refusals if self.is_backing_off(now_ms) else 0,
+        )
 
 
 def _with(listed: str, number: int) -> str:

@@ -12,8 +12,13 @@ from raftmft.core.rules.destinations.mail import account_of
 
 CONNECTION, CLUSTER_MAIL = "connection ", "the cluster's mail server"
 MDN_URL = "MDN URL of AS2 partner "
-_NOUNS = {"push": "SFTP server", "mail": "mail server", "report": "mail server", "amqp": "AMQP broker",
-          "kafka": "Kafka broker"}
+_NOUNS = {
+    "push": "SFTP server",
+    "mail": "mail server",
+    "report": "mail server",
+    "amqp": "AMQP broker",
+    "kafka": "Kafka broker",
+}
 _VARIANT = " #"
 
 

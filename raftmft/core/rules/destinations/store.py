@@ -30,8 +30,13 @@ FORGET_AFTER_MS = 2 * 86_400_000
 class DestinationStore:
     """Below feature level 14, all events have the destination ""."""
 
-    def __init__(self, state: State, settings: Settings, spec_of: Callable[[int], dict[str, Any]],
-                 link_actions: Callable[[], list[Any]]) -> None:
+    def __init__(
+        self,
+        state: State,
+        settings: Settings,
+        spec_of: Callable[[int], dict[str, Any]],
+        link_actions: Callable[[], list[Any]],
+    ) -> None:
         """`link_actions` returns the mail actions of the rule in links.mail_rule."""
         self._state, self._settings, self._spec_of, self._link_actions = state, settings, spec_of, link_actions
 
@@ -55,8 +60,12 @@ class DestinationStore:
 
     def troubled(self) -> list[Destination]:
         """Returns the destinations that are down, or have been paused."""
-        return [Destination(*row) for row in self.rows(
-            "SELECT * FROM destinations INDEXED BY destinations_troubled WHERE failures + paused_ms > 0 ORDER BY name")]
+        return [
+            Destination(*row)
+            for row in self.rows(
+                "SELECT * FROM destinations INDEXED BY destinations_troubled WHERE failures + paused_ms > 0 ORDER BY name"
+            )
+        ]
 
     def target(self, version: int, step: int, facts: dict[str, Any] | None = None) -> Target:
         """Returns where a step of a version of a rule goes. The cluster's own messages also need their `facts`."""
@@ -72,16 +81,27 @@ class DestinationStore:
         its own password is refused, which must not stop the cluster's mail.
         """
         target = target_of_action(action)
-        if (target.account and target.account == account_of(json.loads(self._settings.get(SERVER_SETTING, "") or "{}"))
-                and not self.get(target.name).failures):
+        if (
+            target.account
+            and target.account == account_of(json.loads(self._settings.get(SERVER_SETTING, "") or "{}"))
+            and not self.get(target.name).failures
+        ):
             return target._replace(name=CLUSTER_MAIL, own_name=target.name)
         return target
 
     def urgent(self, member: str, name: str, now_ms: int) -> list[int]:
         """Returns the first URGENT messages that are due, which are more than can be running."""
-        return [number for number, in self.rows(
-            f"SELECT id FROM events INDEXED BY events_urgent WHERE {URGENT} AND member = ? AND destination = ? AND "
-            "due_ms <= ? LIMIT ?", member, name, now_ms, MAX_SESSIONS + 1)]
+        return [
+            number
+            for (number,) in self.rows(
+                f"SELECT id FROM events INDEXED BY events_urgent WHERE {URGENT} AND member = ? AND destination = ? AND "
+                "due_ms <= ? LIMIT ?",
+                member,
+                name,
+                now_ms,
+                MAX_SESSIONS + 1,
+            )
+        ]
 
     def limit(self, name: str) -> int:
         """Returns the limit of a connection or a mail account, or 0. Urgent messages may exceed it by one."""
@@ -89,8 +109,11 @@ class DestinationStore:
 
     def has_login(self, target: Target) -> bool:
         """Whether the destination may have an account that failed logins could lock."""
-        return (target.has_login or target.name == CLUSTER_MAIL
-                or bool(re.match("(?i)sftp:|ftp|https?://[^/]*@", str(self._field(target.name, "url")))))
+        return (
+            target.has_login
+            or target.name == CLUSTER_MAIL
+            or bool(re.match("(?i)sftp:|ftp|https?://[^/]*@", str(self._field(target.name, "url"))))
+        )
 
     def as2_partner(self, name: str) -> str:
         """Returns the partner of a destination that is an AS2 connection, or ""."""
@@ -103,31 +126,45 @@ class DestinationStore:
     def queues(self, member: str, rule: str) -> Iterator[str]:
         """Yields the destinations for which a member may have events of a rule."""
         yield (name := "")
-        while rows := self.rows(f"SELECT destination FROM {QUEUE} AND destination > ?3 ORDER BY destination LIMIT 1",
-                                member, rule, name):
+        while rows := self.rows(
+            f"SELECT destination FROM {QUEUE} AND destination > ?3 ORDER BY destination LIMIT 1", member, rule, name
+        ):
             yield (name := rows[0][0])
 
     def waiting(self, name: str, most: int = MAX_COUNTED) -> int:
         """Returns the number of events whose next action goes to a destination, up to `most`."""
-        return sum(row[0] for row in self.rows(f"SELECT count(*) FROM (SELECT 1 FROM {WAITING_FOR} ? LIMIT ?)",
-                                               name, most))
+        return sum(
+            row[0] for row in self.rows(f"SELECT count(*) FROM (SELECT 1 FROM {WAITING_FOR} ? LIMIT ?)", name, most)
+        )
 
     def _field(self, name: str, field: str) -> Any:
-        rows = self.rows("SELECT json_extract(spec, ?) FROM connections WHERE name = ?", f"$.{field}",
-                         name.removeprefix(CONNECTION)) if name.startswith(CONNECTION) else []
+        rows = (
+            self.rows(
+                "SELECT json_extract(spec, ?) FROM connections WHERE name = ?",
+                f"$.{field}",
+                name.removeprefix(CONNECTION),
+            )
+            if name.startswith(CONNECTION)
+            else []
+        )
         return rows[0][0] if rows else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def put(self, one: Destination) -> None:
         """Stores the state of a destination, and deletes a few rows that are no longer needed."""
-        self.rows("DELETE FROM destinations WHERE name IN (SELECT name FROM destinations WHERE name > ? ORDER BY name "
-                  f"LIMIT ?) AND name NOT LIKE '{CONNECTION}%' AND max(failed_ms, counted_ms) < ? AND NOT EXISTS "
-                  f"(SELECT 1 FROM {WAITING_FOR} destinations.name)", one.name, ROWS_EXAMINED,
-                  self._state.stamp_ms - FORGET_AFTER_MS)
+        self.rows(
+            "DELETE FROM destinations WHERE name IN (SELECT name FROM destinations WHERE name > ? ORDER BY name "
+            f"LIMIT ?) AND name NOT LIKE '{CONNECTION}%' AND max(failed_ms, counted_ms) < ? AND NOT EXISTS "
+            f"(SELECT 1 FROM {WAITING_FOR} destinations.name)",
+            one.name,
+            ROWS_EXAMINED,
+            self._state.stamp_ms - FORGET_AFTER_MS,
+        )
         self.rows(f"INSERT OR REPLACE INTO destinations VALUES ({','.join('?' * len(one))})", *one)
 
-    def assign(self, version: int, step: int, member: str, facts: dict[str, Any] | None = None, *,
-               may_be_running: bool = False) -> dict[str, str]:
+    def assign(
+        self, version: int, step: int, member: str, facts: dict[str, Any] | None = None, *, may_be_running: bool = False
+    ) -> dict[str, str]:
         """Returns the columns for an event of `member` that is at this step."""
         if not self.exist:
             return {}

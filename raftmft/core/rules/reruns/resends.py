@@ -40,8 +40,9 @@ def unfinished(description: str) -> Refuse:
 class Resends:
     """Applies TransferResend and DownloadResend."""
 
-    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore,
-                 batches: BatchStore) -> None:
+    def __init__(
+        self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore, batches: BatchStore
+    ) -> None:
         self._state, self._audit, self._fs, self._runs, self._trash = context.state, context.audit, fs, runs, trash
         self._events, self._batches = rules.events, batches
         self.handlers: Handlers = {TransferResend: self._resend, DownloadResend: self._put_back}
@@ -51,11 +52,20 @@ class Resends:
         facts = self._runs.facts(file.user, file.location, file.size, is_chained=bool(file.chain))
         where = self._state.db.execute(
             "SELECT parent, name FROM inodes CROSS JOIN dentries ON inode = id WHERE version = ? AND version > 0 AND "
-            "name = ? ORDER BY parent", (file.version, bytes_of(facts["name"]))).fetchone()
+            "name = ? ORDER BY parent",
+            (file.version, bytes_of(facts["name"])),
+        ).fetchone()
         return with_sent_names(facts, self._fs.namespace.sent_names.at(*where) if where else ()) | {
-            "digest": file.digest, "address": file.address, "protocol": file.protocol, "before": file.before,
-            "arrival": file.arrival, ORIGINAL_TIME: file.time_ms, COPIES: list(file.copies), CONTENT: file.version,
-            **({"chain": list(file.chain)} if file.chain else {})}
+            "digest": file.digest,
+            "address": file.address,
+            "protocol": file.protocol,
+            "before": file.before,
+            "arrival": file.arrival,
+            ORIGINAL_TIME: file.time_ms,
+            COPIES: list(file.copies),
+            CONTENT: file.version,
+            **({"chain": list(file.chain)} if file.chain else {}),
+        }
 
     def stored(self, file: ResentFile) -> Stored:
         """Returns a file's content. Raises Refuse."""
@@ -70,16 +80,20 @@ class Resends:
 
     def check_complete(self, file: ResentFile) -> None:
         """Raises Refuse if the content is only the beginning of an upload."""
-        row = self._state.db.execute("SELECT id FROM inodes WHERE version = ? AND version > 0",
-                                     (file.version,)).fetchone()
+        row = self._state.db.execute(
+            "SELECT id FROM inodes WHERE version = ? AND version > 0", (file.version,)
+        ).fetchone()
         if row and self._runs.is_being_uploaded(row[0]):
             raise Refuse(Code.CONFLICT, f"{clipped(file.location)}: {UNFINISHED}; wait for its end")
 
     def check_free(self, location: str) -> None:
         """Raises Refuse if something is at a location."""
         if self._trash.inode_at(*self._fs.browser.locate(location)[1:]):
-            raise Refuse(Code.EXISTS, f"another file is at {clipped(location)} now; resend this one when that is gone, "
-                                      "or use raftmft file restore --to")
+            raise Refuse(
+                Code.EXISTS,
+                f"another file is at {clipped(location)} now; resend this one when that is gone, "
+                "or use raftmft file restore --to",
+            )
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _resend(self, command: TransferResend) -> dict[str, Any]:
@@ -95,8 +109,11 @@ class Resends:
             self._record(command.actor, file, Resent(command.transfer, rule.name, command.force, file.key))
         if command.force:
             self._events.set_mark(rule.name, FORCED, index)
-        common = {REQUEST: f"resend of transfer {command.transfer} by {command.actor}", "sequence": index,
-                  **({"arrival": index} if command.force else {})}
+        common = {
+            REQUEST: f"resend of transfer {command.transfer} by {command.actor}",
+            "sequence": index,
+            **({"arrival": index} if command.force else {}),
+        }
         files = [self.facts(file) | common for file in command.files]
         if command.batch:
             return {"run": self._add_to_batch(rule, command, self.facts(command.batch) | common, files)}
@@ -121,8 +138,9 @@ class Resends:
             self._events.files.put(event._replace(facts=facts, item=position, **content), 0)
             store.audit(batch, facts, FILE_ADDED)
         self._events.restate(event, event.facts | own)
-        store.update(batch, files=used, used=used, recorded=used, size=size, marker=1,
-                     state=OPEN if command.left else CLOSED)
+        store.update(
+            batch, files=used, used=used, recorded=used, size=size, marker=1, state=OPEN if command.left else CLOSED
+        )
         store.forget_names(batch)
         if command.left:
             store.add_gap(batch, b"", reason="its resend was interrupted")
@@ -133,11 +151,25 @@ class Resends:
         self.check_free(file.location)
         _, view, names = self._fs.browser.locate(file.location)
         parent = self._trash.make_directories(view, names[:-1], found.maker)
-        self._trash.put_name(parent, names[-1], Admission(self._state, self._fs.namespace).store(Version(
-            Source(origins.KEPT_VERSION), view.uid, names[-1], found.content, file.digest, found.maker, found.mode)))
+        self._trash.put_name(
+            parent,
+            names[-1],
+            Admission(self._state, self._fs.namespace).store(
+                Version(
+                    Source(origins.KEPT_VERSION),
+                    view.uid,
+                    names[-1],
+                    found.content,
+                    file.digest,
+                    found.maker,
+                    found.mode,
+                )
+            ),
+        )
         self._record(command.actor, file, Resent(command.transfer, "", False, file.key))
         return {}
 
     def _record(self, actor: str, file: ResentFile, resent: Resent) -> None:
-        self._audit.record("admin", user=actor or None, path=file.location, target=resent.text, size=file.size,
-                           digest=file.digest)
+        self._audit.record(
+            "admin", user=actor or None, path=file.location, target=resent.text, size=file.size, digest=file.digest
+        )

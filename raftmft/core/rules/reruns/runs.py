@@ -59,11 +59,15 @@ def event_text(number: int, rule: str, state: str) -> str:
 def unfinished_events(db: sqlite3.Connection, version: int) -> dict[str, str]:
     """Describes an unfinished event of a file's version for each rule that has one."""
     own = "SELECT id, rule, state FROM events WHERE file_version = ?1 AND state != 'done' AND size"
-    return {row[1]: event_text(*row) for row in db.execute(
-        f"{own} > 0 UNION ALL {own} = 0 AND file != 0 UNION ALL SELECT id, rule, state FROM event_files f CROSS JOIN "
-        "events ON id = event WHERE f.file_version = ?1 AND state != 'done' UNION ALL SELECT id, rule, state FROM "
-        "event_results r CROSS JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 2, 1 DESC",
-        (version,))}
+    return {
+        row[1]: event_text(*row)
+        for row in db.execute(
+            f"{own} > 0 UNION ALL {own} = 0 AND file != 0 UNION ALL SELECT id, rule, state FROM event_files f CROSS JOIN "
+            "events ON id = event WHERE f.file_version = ?1 AND state != 'done' UNION ALL SELECT id, rule, state FROM "
+            "event_results r CROSS JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 2, 1 DESC",
+            (version,),
+        )
+    }
 
 
 def _subject(run: int) -> str:
@@ -73,8 +77,9 @@ def _subject(run: int) -> str:
 class Runs:
     """Applies RuleRunBegin and RuleRun."""
 
-    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries,
-                 batches: BatchStore) -> None:
+    def __init__(
+        self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries, batches: BatchStore
+    ) -> None:
         self._state, _, self._options, self._audit = context
         self._fs, self._rules, self._deliveries, self._batches = fs, rules, deliveries, batches
         self._namespace, self._rows = fs.namespace, fs.namespace.profiles.catalog.rows
@@ -98,8 +103,11 @@ class Runs:
         if must_exist and names and not (where and self._namespace.lookup(*where)):
             raise Refuse(Code.NOT_FOUND, f"there is no file or directory {clipped(path)}; see raftmft file list")
         if rule.spec["networks"] or rule.spec.get("protocols"):
-            raise Refuse(Code.INVALID, f"rule {rule.name} selects by network or protocol, which a stored file does not "
-                                       f"have; use raftmft transfer resend ID --rule {rule.name}")
+            raise Refuse(
+                Code.INVALID,
+                f"rule {rule.name} selects by network or protocol, which a stored file does not "
+                f"have; use raftmft transfer resend ID --rule {rule.name}",
+            )
         if any(tree == f"/:{one.spec.get('quarantine')}" for one in self._rules.registry.on(INSPECT)):
             raise Refuse(Code.INVALID, f"{tree} is a quarantine, whose files were refused; have them uploaded again")
 
@@ -125,7 +133,8 @@ class Runs:
         """Returns whether a published file is still open for writing, or may get further blocks by FTP."""
         sent = self._namespace.fresh.blocks.of_file(file)
         return self._fs.uploads.is_written(file) or bool(
-            sent and (sent.state in (RECEIVING, FRAGMENT) or sent.until_ms > self._state.now_ms))
+            sent and (sent.state in (RECEIVING, FRAGMENT) or sent.until_ms > self._state.now_ms)
+        )
 
     def facts(self, user: str, location: str, size: int, *, is_chained: bool = False) -> Facts:
         """Returns the facts of a user's file, with the path at which that user sees it."""
@@ -133,8 +142,9 @@ class Runs:
         root = self._namespace.sent_names.locate(f"/{tree}/_")
         profile = None if is_chained else self._namespace.profiles.get(user)
         seen = profile.view.paths(root[0], split(path)) if profile and root else ()
-        return self._rules.registry.facts(user=user, path=path_text(seen[0]) if seen else f"/{path}", size=size,
-                                          file=location)
+        return self._rules.registry.facts(
+            user=user, path=path_text(seen[0]) if seen else f"/{path}", size=size, file=location
+        )
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """Says which of the rule's conditions a file does not meet, or returns ""."""
@@ -150,13 +160,19 @@ class Runs:
         where = self._namespace.sent_names.locate(location)
         rows = where and self._rows(
             "SELECT id, size, i.digest, (SELECT name FROM users u WHERE u.uid = iif(i.gid > 0, i.gid, i.uid)) FROM "
-            "dentries JOIN inodes i ON id = inode WHERE parent = ? AND name = ? AND version = ?", *where, version)
+            "dentries JOIN inodes i ON id = inode WHERE parent = ? AND name = ? AND version = ?",
+            *where,
+            version,
+        )
         if not where or not rows:
             return "it was changed, moved or deleted meanwhile", {}, 0
         file, size, digest, user = rows[0]
         facts = self.facts(user or "", location, size) | {"digest": digest}
-        why = (self.unmet(rule, facts) or UNFINISHED * self.is_being_uploaded(file)
-               or unfinished_events(self._state.db, version).get(rule.name, ""))
+        why = (
+            self.unmet(rule, facts)
+            or UNFINISHED * self.is_being_uploaded(file)
+            or unfinished_events(self._state.db, version).get(rule.name, "")
+        )
         record = None if why else self._deliveries.current(location)
         maker = record and record.event and self._rules.events.get(record.event)
         if maker and maker.rule == rule.name and maker.facts["index"] < version:
@@ -170,7 +186,9 @@ class Runs:
         self._rules.events.set_mark(self.rule(command.rule).name, _subject(self._state.index), 1)
         self._state.db.execute(
             "DELETE FROM rule_marks WHERE rule = ?1 AND subject IN (SELECT subject FROM rule_marks WHERE rule = ?1 AND "
-            "subject GLOB 'run [0-9]*' ORDER BY subject DESC LIMIT -1 OFFSET ?2)", (command.rule, MAX_RUNS))
+            "subject GLOB 'run [0-9]*' ORDER BY subject DESC LIMIT -1 OFFSET ?2)",
+            (command.rule, MAX_RUNS),
+        )
         self._audit.admin(clipped(f"rule run {command.rule} {command.path}", 1000), actor=command.actor)
         return {"run": self._state.index}
 
@@ -186,10 +204,26 @@ class Runs:
                 if not self.has_space(rule, location):
                     break
                 self._rules.events.set_mark(rule.name, _subject(command.run), is_last * _MARKERS + version)
-                self._audit.record("admin", user=command.actor or None, path=location, size=facts["size"],
-                                   digest=facts["digest"], target=f"rule run {rule.name}")
-                self._rules.events.add(rule, trigger_of(rule), facts | {
-                    "before": "", "session": command.run, "sequence": self._state.index,
-                    "arrival": self._deliveries.arrival_at(location), REQUEST: f"rule run by {command.actor}"}, file)
+                self._audit.record(
+                    "admin",
+                    user=command.actor or None,
+                    path=location,
+                    size=facts["size"],
+                    digest=facts["digest"],
+                    target=f"rule run {rule.name}",
+                )
+                self._rules.events.add(
+                    rule,
+                    trigger_of(rule),
+                    facts
+                    | {
+                        "before": "",
+                        "session": command.run,
+                        "sequence": self._state.index,
+                        "arrival": self._deliveries.arrival_at(location),
+                        REQUEST: f"rule run by {command.actor}",
+                    },
+                    file,
+                )
             skipped.append(why)
         return {"skipped": skipped}

@@ -30,15 +30,41 @@ class ApiKeysApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         keys = f"{V1}/users/{{name}}/api-keys"
-        body = (Field("name", "text", "a name for the key, such as its purpose", required=True, most=MAX_NAME_CHARS),
-                Field("expires", "time", "when the key expires; default: never"))
+        body = (
+            Field("name", "text", "a name for the key, such as its purpose", required=True, most=MAX_NAME_CHARS),
+            Field("expires", "time", "when the key expires; default: never"),
+        )
         return [
-            Operation("GET", keys, "List a user's API keys, without their secrets", self._list,
-                      {"api_keys": [{**API_KEY, "by": str}]}, where=(_USER,), managers=True),
-            Operation("POST", keys, "Create an API key for a user; the key is shown only in this response",
-                      self._create, {**API_KEY, "key": str}, OPERATOR, (_USER,), body=body, managers=True),
-            Operation("DELETE", f"{keys}/{{id}}", "Revoke an API key, and end its sessions", self._revoke,
-                      {"sessions": [int]}, OPERATOR, (_USER, KEY_ID), managers=True),
+            Operation(
+                "GET",
+                keys,
+                "List a user's API keys, without their secrets",
+                self._list,
+                {"api_keys": [{**API_KEY, "by": str}]},
+                where=(_USER,),
+                managers=True,
+            ),
+            Operation(
+                "POST",
+                keys,
+                "Create an API key for a user; the key is shown only in this response",
+                self._create,
+                {**API_KEY, "key": str},
+                OPERATOR,
+                (_USER,),
+                body=body,
+                managers=True,
+            ),
+            Operation(
+                "DELETE",
+                f"{keys}/{{id}}",
+                "Revoke an API key, and end its sessions",
+                self._revoke,
+                {"sessions": [int]},
+                OPERATOR,
+                (_USER, KEY_ID),
+                managers=True,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -47,8 +73,12 @@ class ApiKeysApi:
 
     async def _create(self, call: Call) -> Any:
         user = await self._user(call)
-        new = await create_api_key(self._epoch, call.body["name"], call.body.get("expires"),
-                                   lambda name, secret_hash, end: ApiKeyAdd(user, name, secret_hash, end, call.actor))
+        new = await create_api_key(
+            self._epoch,
+            call.body["name"],
+            call.body.get("expires"),
+            lambda name, secret_hash, end: ApiKeyAdd(user, name, secret_hash, end, call.actor),
+        )
         return {**asdict(new.about), "key": new.key}
 
     async def _revoke(self, call: Call) -> Any:

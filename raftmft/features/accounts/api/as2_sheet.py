@@ -14,32 +14,58 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.as2_certificates import CERTIFICATE, described
 from raftmft.text.amounts import size_text
 
-PART = {"partner": str, "urls": [str], "our_id": str, "their_id": str, "certificates": [CERTIFICATE],
-        "terms": [{"term": str, "value": str}], "warnings": [str]}
+PART = {
+    "partner": str,
+    "urls": [str],
+    "our_id": str,
+    "their_id": str,
+    "certificates": [CERTIFICATE],
+    "terms": [{"term": str, "value": str}],
+    "warnings": [str],
+}
 Row = tuple[str, str]
 
 
 def part_of(machine: Machine, partner: Partner, https_urls: list[str]) -> Fields:
     """Returns the shape PART. `https_urls` are the cluster's."""
     identity, public = machine.as2.profiles.identity_of(partner), public_url(machine.options)
-    return {"partner": partner.name, "urls": [public] if public else [url + PATH for url in https_urls],
-            "our_id": identity.as2_id, "their_id": partner.as2_id, "certificates": described(identity, now_ms()),
-            "terms": [{"term": term, "value": value} for term, value in _terms(machine, partner)],
-            "warnings": list(_warnings(machine, partner, https_urls))}
+    return {
+        "partner": partner.name,
+        "urls": [public] if public else [url + PATH for url in https_urls],
+        "our_id": identity.as2_id,
+        "their_id": partner.as2_id,
+        "certificates": described(identity, now_ms()),
+        "terms": [{"term": term, "value": value} for term, value in _terms(machine, partner)],
+        "warnings": list(_warnings(machine, partner, https_urls)),
+    }
 
 
 def sections_of(part: Fields) -> Iterator[tuple[str, list[Row], list[str]]]:
     """Yields the title, the rows and the further lines of each section of the text."""
-    yield f"AS2 between {part['their_id']} and {part['our_id']}", [
-        *(("Alternative URL" if at else "Our URL", url) for at, url in enumerate(part["urls"])),
-        ("Our AS2 ID", part["our_id"]), ("Your AS2 ID", part["their_id"]),
-        *((one["term"], one["value"]) for one in part["terms"])], []
+    yield (
+        f"AS2 between {part['their_id']} and {part['our_id']}",
+        [
+            *(("Alternative URL" if at else "Our URL", url) for at, url in enumerate(part["urls"])),
+            ("Our AS2 ID", part["our_id"]),
+            ("Your AS2 ID", part["their_id"]),
+            *((one["term"], one["value"]) for one in part["terms"]),
+        ],
+        [],
+    )
     for one in part["certificates"]:
         signs = {"active": "now", "scheduled": f"from {one['active_from']}"}.get(one["state"], "only MDNs at present")
-        yield f"Our AS2 certificate {one['fingerprint'][7:15]}", [
-            ("Subject", one["subject"]), ("Fingerprint", one["fingerprint"]), ("Serial number", one["serial"]),
-            ("Valid", f"{one['valid_from'][:10]} to {one['expires'][:10]}"), ("We sign with it", signs),
-            ("You can encrypt to it", "now; it then also signs our MDN")], ["", *one["pem"].splitlines()]
+        yield (
+            f"Our AS2 certificate {one['fingerprint'][7:15]}",
+            [
+                ("Subject", one["subject"]),
+                ("Fingerprint", one["fingerprint"]),
+                ("Serial number", one["serial"]),
+                ("Valid", f"{one['valid_from'][:10]} to {one['expires'][:10]}"),
+                ("We sign with it", signs),
+                ("You can encrypt to it", "now; it then also signs our MDN"),
+            ],
+            ["", *one["pem"].splitlines()],
+        )
 
 
 def _terms(machine: Machine, partner: Partner) -> Iterator[Row]:

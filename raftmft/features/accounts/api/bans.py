@@ -20,8 +20,14 @@ from raftmft.text.addresses import network_text
 
 BAN = {"network": str, "until": (str, None), "reason": str, "by": str, "since": str}
 MAX_TTL_S = 10 * 366 * 24 * 3600
-_LIST = PagedList("bans", "(SELECT * FROM bans WHERE until_ms = 0 OR until_ms > :now_ms)", BASELINE, key="network",
-                  orders={"since": "since_ms"}, searched={"reason": "reason"})
+_LIST = PagedList(
+    "bans",
+    "(SELECT * FROM bans WHERE until_ms = 0 OR until_ms > :now_ms)",
+    BASELINE,
+    key="network",
+    orders={"since": "since_ms"},
+    searched={"reason": "reason"},
+)
 
 
 class BansApi:
@@ -34,29 +40,57 @@ class BansApi:
         """Returns the operations."""
         network = Field("network", "text", "an address, or a network like 192.0.2.0/24", required=True, most=64)
         return [
-            Operation("GET", f"{V1}/bans", "List the banned addresses and networks", self._list, {"bans": [BAN]},
-                      query=_LIST.fields),
-            Operation("POST", f"{V1}/bans", "Ban an address or network, and end its sessions", self._add,
-                      {"network": str, "sessions": [int]}, OPERATOR, body=(
-                          network,
-                          Field("ttl_s", "whole", "the duration in seconds; omit it for a permanent ban", low=1,
-                                high=MAX_TTL_S),
-                          *fields_of(Ban))),
+            Operation(
+                "GET",
+                f"{V1}/bans",
+                "List the banned addresses and networks",
+                self._list,
+                {"bans": [BAN]},
+                query=_LIST.fields,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/bans",
+                "Ban an address or network, and end its sessions",
+                self._add,
+                {"network": str, "sessions": [int]},
+                OPERATOR,
+                body=(
+                    network,
+                    Field(
+                        "ttl_s", "whole", "the duration in seconds; omit it for a permanent ban", low=1, high=MAX_TTL_S
+                    ),
+                    *fields_of(Ban),
+                ),
+            ),
             Operation("DELETE", f"{V1}/bans", "Lift a ban", self._remove, {"network": str}, OPERATOR, query=(network,)),
-            Operation("GET", f"{V1}/attempts", "List the failed logins that brute-force protection currently counts",
-                      self._attempts, {"attempts": [{"network": (str, None), "user": str, "count": int, "until": str}],
-                                       "repeated": [{"network": str, "user": str, "count": int, "last_attempt": str}]},
-                      query=(limit_field("entries", 1000),)),
+            Operation(
+                "GET",
+                f"{V1}/attempts",
+                "List the failed logins that brute-force protection currently counts",
+                self._attempts,
+                {
+                    "attempts": [{"network": (str, None), "user": str, "count": int, "until": str}],
+                    "repeated": [{"network": str, "user": str, "count": int, "last_attempt": str}],
+                },
+                query=(limit_field("entries", 1000),),
+            ),
         ]
 
     async def _attempts(self, call: Call) -> Any:
         await self._epoch.barrier(timed=True)
         rows = self._state.machine.brute_force.attempts(call.query.get("limit", 1000))
         repeats = self._state.machine.brute_force.repeats(call.query.get("limit", 1000))
-        return {"attempts": [{"network": network or None, "user": user, "count": count, "until": iso(until_ms)}
-                             for network, user, count, until_ms in rows],
-                "repeated": [{"network": network, "user": user, "count": count, "last_attempt": iso(last_ms)}
-                             for network, user, count, last_ms in repeats]}
+        return {
+            "attempts": [
+                {"network": network or None, "user": user, "count": count, "until": iso(until_ms)}
+                for network, user, count, until_ms in rows
+            ],
+            "repeated": [
+                {"network": network, "user": user, "count": count, "last_attempt": iso(last_ms)}
+                for network, user, count, last_ms in repeats
+            ],
+        }
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier(timed=True)
@@ -85,5 +119,10 @@ class BansApi:
 
 
 def _shown(ban: BanRow) -> dict[str, Any]:
-    return {"network": ban.network, "until": iso_or_none(ban.until_ms), "reason": ban.reason,
-            "by": ban.actor, "since": iso(ban.since_ms)}
+    return {
+        "network": ban.network,
+        "until": iso_or_none(ban.until_ms),
+        "reason": ban.reason,
+        "by": ban.actor,
+        "since": iso(ban.since_ms),
+    }

@@ -43,18 +43,31 @@ from raftmft.text.wording import reworded
 
 MAX_INVITED, MAX_AT_ONCE, MAX_LIST_CHARS = 1000, 16, 1 << 20
 MAIL, LINK, SKIPPED, FAILED = "mail", "link", "skipped", "failed"
-_ROW = {"user": str, "email": str, "added": bool, "result": str, "url": (str, None), "expires": (str, None),
-        "detail": str}
+_ROW = {
+    "user": str,
+    "email": str,
+    "added": bool,
+    "result": str,
+    "url": (str, None),
+    "expires": (str, None),
+    "detail": str,
+}
 _REPORT = {"dry_run": bool, "rows": [_ROW], "summary": str, "csv": str, "warnings": [str]}
 _BODY = (
     Field("names", "texts", "existing users"),
-    Field("list", "text", "email addresses, lines of USER,ADDRESS, or CSV with a header; missing users are added",
-          most=MAX_LIST_CHARS),
+    Field(
+        "list",
+        "text",
+        "email addresses, lines of USER,ADDRESS, or CSV with a header; missing users are added",
+        most=MAX_LIST_CHARS,
+    ),
     Field("group", "text", "invite the members of this group; with list, the group that new users join"),
     Field("protocols", "text", "the protocols of new users for whom the list has none, like sftp,https"),
     Field("ignore", "texts", "the columns of the list to ignore"),
     Field("again", "flag", "replace pending invitations, whose links stop working"),
-    Field("dry_run", "flag", "report the results without changing anything"), *OPTIONS)
+    Field("dry_run", "flag", "report the results without changing anything"),
+    *OPTIONS,
+)
 
 
 @dataclass(slots=True)
@@ -88,9 +101,19 @@ class BulkInvitationsApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("POST", f"{V1}/invitations", "Invite many users; those who have credentials or a pending "
-                          "invitation are skipped", self._invite, _REPORT, OPERATOR, body=_BODY, managers=True,
-                          most_bytes=4 * MAX_LIST_CHARS)]
+        return [
+            Operation(
+                "POST",
+                f"{V1}/invitations",
+                "Invite many users; those who have credentials or a pending invitation are skipped",
+                self._invite,
+                _REPORT,
+                OPERATOR,
+                body=_BODY,
+                managers=True,
+                most_bytes=4 * MAX_LIST_CHARS,
+            )
+        ]
 
     async def _invite(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -113,13 +136,20 @@ class BulkInvitationsApi:
         if any(row.result == LINK for row in rows):
             warnings = self._invitations.warnings("" if call.body.get("link") else forecast.mail_problem)
         if delayed := [row for row in rows if row.result == MAIL and row.delay_ms]:
-            warnings.append(f"the limits {MAIL_USER_KEY} and {MAIL_ADDRESS_KEY} delay "
-                            f"{counted(len(delayed), 'message')}; each link's validity begins when it is sent")
+            warnings.append(
+                f"the limits {MAIL_USER_KEY} and {MAIL_ADDRESS_KEY} delay "
+                f"{counted(len(delayed), 'message')}; each link's validity begins when it is sent"
+            )
         for row in delayed:
             row.detail = f"will be sent in {age_text(row.delay_ms // 1000 + 1)}"
         shown = [{key: getattr(row, key) for key in _ROW} for row in rows]
-        return {"dry_run": is_dry_run, "rows": shown, "summary": _summary(rows, is_dry_run), "warnings": warnings,
-                "csv": csv_text([list(_ROW), *(list(row.values()) for row in shown)])}
+        return {
+            "dry_run": is_dry_run,
+            "rows": shown,
+            "summary": _summary(rows, is_dry_run),
+            "warnings": warnings,
+            "csv": csv_text([list(_ROW), *(list(row.values()) for row in shown)]),
+        }
 
     async def _commit_each(self, due: Iterator[Row], call: Call, origin: str) -> None:
         """After an outage, the response must still deliver the links that exist, so the other rows fail at once."""
@@ -163,8 +193,9 @@ class Forecast:
         self._defaults = tidied(USER, {"protocols": body["protocols"]}) if body.get("protocols") else {}
         self._messages: Counter[str] = Counter()
         self._accepted = 0
-        self.mail_problem = ("the cluster is paused" if machine.settings.is_paused
-                             else machine.password_tokens.mail_problem())
+        self.mail_problem = (
+            "the cluster is paused" if machine.settings.is_paused else machine.password_tokens.mail_problem()
+        )
 
     async def rows(self) -> list[Row]:
         """Returns one row for each user. Raises BadRequest if the list has mistakes."""
@@ -217,12 +248,16 @@ class Forecast:
         """Returns why the user is skipped, or "". Raises Refuse."""
         machine = self._machine
         if (user := machine.users.get(row.user)) is None or not self._is_visible(row.user):
-            raise Refuse(Code.NO_USER, "this name is taken; choose another" if "list" in self._body
-                         else missing(USER, row.user))
+            raise Refuse(
+                Code.NO_USER, "this name is taken; choose another" if "list" in self._body else missing(USER, row.user)
+            )
         address = machine.catalog.terms(USER, row.user).get(EMAIL, "")
         if row.email and row.email.lower() != address.lower():
-            raise Refuse(Code.EXISTS, "a user of this name exists and does not have this address; choose another "
-                                      "name, or run raftmft user set --email")
+            raise Refuse(
+                Code.EXISTS,
+                "a user of this name exists and does not have this address; choose another "
+                "name, or run raftmft user set --email",
+            )
         row.email = address
         return machine.password_tokens.reason_to_skip(user, now_ms(), self._body.get("again", False))
 
@@ -247,8 +282,9 @@ class Forecast:
 
     def _delay_ms(self, address: str) -> int:
         limits = self._machine.password_tokens.invitation_limits(address, self._actor)
-        delay_ms = max(self._machine.mail.limits.wait_ms(limit, now_ms(), self._messages[limit.key] + 1)
-                       for limit in limits)
+        delay_ms = max(
+            self._machine.mail.limits.wait_ms(limit, now_ms(), self._messages[limit.key] + 1) for limit in limits
+        )
         if delay_ms > MAX_DELAY_MS:
             raise Refuse(Code.LIMIT, TOO_MUCH_MAIL)
         self._messages.update(limit.key for limit in limits)
@@ -257,5 +293,7 @@ class Forecast:
 
 def _summary(rows: list[Row], is_dry_run: bool) -> str:
     counts, would_be = Counter(row.result for row in rows), "would be " if is_dry_run else ""
-    return (f"{counted(sum(row.added for row in rows), 'user')} {would_be}added; {counts[MAIL]} {would_be}invited by "
-            f"mail and {counts[LINK]} by link; {counts[SKIPPED]} skipped, {counts[FAILED]} failed")
+    return (
+        f"{counted(sum(row.added for row in rows), 'user')} {would_be}added; {counts[MAIL]} {would_be}invited by "
+        f"mail and {counts[LINK]} by link; {counts[SKIPPED]} skipped, {counts[FAILED]} failed"
+    )

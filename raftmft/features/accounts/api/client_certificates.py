@@ -40,15 +40,39 @@ class ClientCertificatesApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         path = f"{V1}/ftp/client-certs"
-        certificate = Field("certificate", "text", "the certificate in PEM format, or its id from a refused login",
-                            required=True, most=MAX_CERTIFICATES_CHARS)
+        certificate = Field(
+            "certificate",
+            "text",
+            "the certificate in PEM format, or its id from a refused login",
+            required=True,
+            most=MAX_CERTIFICATES_CHARS,
+        )
         return [
-            Operation("GET", path, "List the FTPS client certificates that are accepted without the clientAuth usage",
-                      self._list, {"certificates": [_ROW]}),
-            Operation("POST", f"{path}/{{user}}", "Accept one FTPS client certificate without the clientAuth usage",
-                      self._accept, {**_ROW, "warnings": [str]}, OPERATOR, body=(certificate,)),
-            Operation("DELETE", f"{path}/{{user}}/{{fingerprint}}", "Stop accepting an FTPS client certificate",
-                      self._remove, {"warnings": [str]}, OPERATOR)]
+            Operation(
+                "GET",
+                path,
+                "List the FTPS client certificates that are accepted without the clientAuth usage",
+                self._list,
+                {"certificates": [_ROW]},
+            ),
+            Operation(
+                "POST",
+                f"{path}/{{user}}",
+                "Accept one FTPS client certificate without the clientAuth usage",
+                self._accept,
+                {**_ROW, "warnings": [str]},
+                OPERATOR,
+                body=(certificate,),
+            ),
+            Operation(
+                "DELETE",
+                f"{path}/{{user}}/{{fingerprint}}",
+                "Stop accepting an FTPS client certificate",
+                self._remove,
+                {"warnings": [str]},
+                OPERATOR,
+            ),
+        ]
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
@@ -63,10 +87,14 @@ class ClientCertificatesApi:
             raise BadRequest(f"the certificate expired at {expires}; ask the partner for the current one")
         user = await self._change(call, ACCEPT, certificate)
         if not (has_ca := bool(self._machine.options.get(FTP_CAS_KEY))):
-            warnings.append("no CA is trusted, so the nodes ask no client for a certificate; run raftmft ftp client-ca "
-                            "add FILE with only the partner's own certificate")
-        return {**_row(user, self._machine.catalog.terms(USER, user), certificate, has_ca),
-                "warnings": [*warnings, *self._if_optional(user)]}
+            warnings.append(
+                "no CA is trusted, so the nodes ask no client for a certificate; run raftmft ftp client-ca "
+                "add FILE with only the partner's own certificate"
+            )
+        return {
+            **_row(user, self._machine.catalog.terms(USER, user), certificate, has_ca),
+            "warnings": [*warnings, *self._if_optional(user)],
+        }
 
     async def _remove(self, call: Call) -> Any:
         with validating():
@@ -74,8 +102,10 @@ class ClientCertificatesApi:
         user = await self._change(call, WITHDRAW, fingerprint)
         warnings = list(self._if_optional(user))
         if self._machine.catalog.terms(USER, user).get(CERTIFICATES) == fingerprint:
-            warnings.append("this is the only fingerprint that the user lists, so it stays listed, and FTPS still "
-                            f"requires it; replace it with {command_for('user set', user)} --ftp-certificates")
+            warnings.append(
+                "this is the only fingerprint that the user lists, so it stays listed, and FTPS still "
+                f"requires it; replace it with {command_for('user set', user)} --ftp-certificates"
+            )
         return {"warnings": warnings}
 
     async def _change(self, call: Call, verb: str, certificate: str) -> str:
@@ -91,8 +121,10 @@ class ClientCertificatesApi:
     def _if_optional(self, user: str) -> Iterator[str]:
         profile = self._machine.profiles.get(user)
         if profile is not None and not needs_certificate(self._machine.options, profile):
-            yield (f"the user can log in without a certificate; to require one, run {command_for('user set', user)} "
-                   "--ftp-certificate-required")
+            yield (
+                f"the user can log in without a certificate; to require one, run {command_for('user set', user)} "
+                "--ftp-certificate-required"
+            )
 
 
 def _read(text: str) -> tuple[str, list[str]]:
@@ -106,20 +138,24 @@ def _read(text: str) -> tuple[str, list[str]]:
             return f"{fingerprints_of(fingerprint)}@{expires}", []
         first, *rest = map(describe, certificate_lists.parse(text))
     except (ValueError, Refuse):
-        raise ValueError("give a certificate in PEM format, or the whole id from the refused login, like "
-                         "SHA256:HEX@TIME; see raftmft user refusals") from None
+        raise ValueError(
+            "give a certificate in PEM format, or the whole id from the refused login, like "
+            "SHA256:HEX@TIME; see raftmft user refusals"
+        ) from None
     leaves = [one for one in (first, *rest) if not one.is_ca]
     if len(leaves) != 1 and (rest or not first.is_self_issued):
         raise ValueError("give the partner's own certificate, not that of a CA, and only one at a time")
     own, warnings = (leaves or [first])[0], []
     if all(one.has_client_usage for one in (first, *rest)):
-        warnings.append("this certificate has the clientAuth usage, so accepting it helps only if its issuer lacks "
-                        "the usage; otherwise, trust it with raftmft ftp client-ca add")
+        warnings.append(
+            "this certificate has the clientAuth usage, so accepting it helps only if its issuer lacks "
+            "the usage; otherwise, trust it with raftmft ftp client-ca add"
+        )
     return id_of(own.fingerprint, own.expires), warnings
 
 
 def _rows(view: StateView, has_ca: bool) -> list[Fields]:
-    users = {name: view.catalog.terms(USER, name) for name, in view.catalog.rows(_USERS, USER, ACCEPTED_CERTIFICATES)}
+    users = {name: view.catalog.terms(USER, name) for (name,) in view.catalog.rows(_USERS, USER, ACCEPTED_CERTIFICATES)}
     return [_row(name, terms, one, has_ca) for name, terms in users.items() for one in ids_of(terms)]
 
 

@@ -20,10 +20,17 @@ from raftmft.node.config.proposing import arrange
 from raftmft.node.config.view import read_view
 from raftmft.node.runtime.errors import BadRequest, Rejected
 
-_SHAPE = {TOTP_REQUIRED: bool, TRASH: int, "exempt_users": [str], "warnings": [str],
-          "groups": [{"name": str, **{field: type(DEFAULTS[GROUP][field]) for field in defaults.OF_GROUP}}]}
-_FIELDS = (Field(TOTP_REQUIRED, "flag", "whether users who are not exempt need a second factor"),
-           Field(TRASH, "whole", "seconds for which deleted and replaced files are kept; 0 means no default trash"))
+_SHAPE = {
+    TOTP_REQUIRED: bool,
+    TRASH: int,
+    "exempt_users": [str],
+    "warnings": [str],
+    "groups": [{"name": str, **{field: type(DEFAULTS[GROUP][field]) for field in defaults.OF_GROUP}}],
+}
+_FIELDS = (
+    Field(TOTP_REQUIRED, "flag", "whether users who are not exempt need a second factor"),
+    Field(TRASH, "whole", "seconds for which deleted and replaced files are kept; 0 means no default trash"),
+)
 
 
 class DefaultsApi(Previews):
@@ -32,12 +39,23 @@ class DefaultsApi(Previews):
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/defaults", "Show the default second factor and trash of the cluster and of groups",
-                      self._show, _SHAPE),
-            Operation("PATCH", f"{V1}/defaults", "Change the given defaults of the cluster", self._set, {},
-                      body=_FIELDS),
-            self._route("defaults set", OPERATOR, self._preview,
-                        Field(GROUP, "text", "the group whose defaults change; default: the cluster"), *_FIELDS),
+            Operation(
+                "GET",
+                f"{V1}/defaults",
+                "Show the default second factor and trash of the cluster and of groups",
+                self._show,
+                _SHAPE,
+            ),
+            Operation(
+                "PATCH", f"{V1}/defaults", "Change the given defaults of the cluster", self._set, {}, body=_FIELDS
+            ),
+            self._route(
+                "defaults set",
+                OPERATOR,
+                self._preview,
+                Field(GROUP, "text", "the group whose defaults change; default: the cluster"),
+                *_FIELDS,
+            ),
         ]
 
     async def _show(self, _: Call) -> Any:
@@ -49,8 +67,10 @@ class DefaultsApi(Previews):
             raise BadRequest(f"nothing to set; give {TOTP_REQUIRED} or {TRASH}")
         if self._epoch.level < RELEASE_0_5:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
-        changes = [Change("set", OPTION, defaults.OPTION_OF[field], {"value": ON if new is True else str(new or "")})
-                   for field, new in tidied(GROUP, call.body).items()]
+        changes = [
+            Change("set", OPTION, defaults.OPTION_OF[field], {"value": ON if new is True else str(new or "")})
+            for field, new in tidied(GROUP, call.body).items()
+        ]
         await arrange(self._epoch, changes, call.actor)
         while self._machine.default_trash.is_pending:  # the leader finishes this if the request ends early
             await self._epoch.value(DefaultTrashStep())

@@ -27,14 +27,33 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import clipped
 
 NAME = Field("name", "text", "the LDAP directory's name", required=True)
-FIELDS = (*fields_of(DirectoryModel, without=("template",)),
-          Field("bind_password", "text", "the password of bind_dn; it is never returned"),
-          Field("template", "texts", "the fields of new accounts, each as FIELD=VALUE, like quota_bytes=10GiB"))
-SHOWN = {"name": str, "has_bind_password": bool,
-         **{name: [str] if isinstance(value, (list, dict)) else type(value) for name, value in DEFAULTS.items()}}
-TESTED = {"ok": bool, "problems": [str], "servers": [
-    {"url": str, "problem": str, "took_ms": int, "dn": str, "groups": [str], "keys": [str], "bad_keys": [str],
-     "display_name": str, "email": str}]}
+FIELDS = (
+    *fields_of(DirectoryModel, without=("template",)),
+    Field("bind_password", "text", "the password of bind_dn; it is never returned"),
+    Field("template", "texts", "the fields of new accounts, each as FIELD=VALUE, like quota_bytes=10GiB"),
+)
+SHOWN = {
+    "name": str,
+    "has_bind_password": bool,
+    **{name: [str] if isinstance(value, (list, dict)) else type(value) for name, value in DEFAULTS.items()},
+}
+TESTED = {
+    "ok": bool,
+    "problems": [str],
+    "servers": [
+        {
+            "url": str,
+            "problem": str,
+            "took_ms": int,
+            "dn": str,
+            "groups": [str],
+            "keys": [str],
+            "bad_keys": [str],
+            "display_name": str,
+            "email": str,
+        }
+    ],
+}
 
 
 class DirectoriesApi:
@@ -46,19 +65,37 @@ class DirectoriesApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         all_, one = f"{V1}/directories", f"{V1}/directories/{{name}}"
-        login = (Field("user", "text", "the name of a user to look up"),
-                 Field("password", "text", "that user's password, to test a login"))
+        login = (
+            Field("user", "text", "the name of a user to look up"),
+            Field("password", "text", "that user's password, to test a login"),
+        )
         return [
             Operation("GET", all_, "List the LDAP directories", self._list, {"directories": [SHOWN]}, ADMIN),
-            Operation("POST", all_, "Add an LDAP directory, whose users can then log in", self._add, {},
-                      body=(NAME, *FIELDS)),
+            Operation(
+                "POST", all_, "Add an LDAP directory, whose users can then log in", self._add, {}, body=(NAME, *FIELDS)
+            ),
             Operation("GET", one, "Show an LDAP directory", self._show, SHOWN, ADMIN, (NAME,)),
-            Operation("PATCH", one, "Change the given fields of an LDAP directory", self._set, {}, where=(NAME,),
-                      body=FIELDS),
-            Operation("DELETE", one, "Remove an LDAP directory; its users keep their files, but cannot log in",
-                      self._remove, {}, where=(NAME,)),
-            Operation("POST", f"{one}/test", "Test each server of an LDAP directory", self._test, TESTED, where=(NAME,),
-                      body=login, deed="directory test {name}"),
+            Operation(
+                "PATCH", one, "Change the given fields of an LDAP directory", self._set, {}, where=(NAME,), body=FIELDS
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Remove an LDAP directory; its users keep their files, but cannot log in",
+                self._remove,
+                {},
+                where=(NAME,),
+            ),
+            Operation(
+                "POST",
+                f"{one}/test",
+                "Test each server of an LDAP directory",
+                self._test,
+                TESTED,
+                where=(NAME,),
+                body=login,
+                deed="directory test {name}",
+            ),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -127,15 +164,24 @@ class DirectoriesApi:
 
     def _shown(self, name: str) -> Fields:
         fields = self._known(name)
-        template = [f"{key}={value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}"
-                    for key, value in fields["template"].items()]
-        return {"name": name, **{key: fields[key] for key in DEFAULTS}, "template": template,
-                "has_bind_password": bool(fields.get(SEALED))}
+        template = [
+            f"{key}={value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}"
+            for key, value in fields["template"].items()
+        ]
+        return {
+            "name": name,
+            **{key: fields[key] for key in DEFAULTS},
+            "template": template,
+            "has_bind_password": bool(fields.get(SEALED)),
+        }
 
     def _missing_references(self, it: Directory) -> list[str]:
         """Returns an error line for each group or folder that the directory names but that does not exist."""
-        named = {*((GROUP, group) for group, _ in it.mapped), *((GROUP, one) for one in it.template.get("groups", ())),
-                 *((FOLDER, grant["folder"]) for grant in it.template.get("grants", ()))}
+        named = {
+            *((GROUP, group) for group, _ in it.mapped),
+            *((GROUP, one) for one in it.template.get("groups", ())),
+            *((FOLDER, grant["folder"]) for grant in it.template.get("grants", ())),
+        }
         return [missing(kind, name) for kind, name in sorted(named) if not self._state.machine.catalog.has(kind, name)]
 
 
@@ -148,6 +194,13 @@ async def _fill(row: Fields, servers: Servers, user: str, password: bytes | None
     problem = entry.problem or ("wrong password" if password and not entry.is_proven else "")
     if entry == NOBODY:
         problem = user and (problem if servers.directory.can_look_up else "unknown user, or wrong password")
-    row.update(problem=problem, took_ms=round((trio.current_time() - began_s) * 1000), dn=clipped(entry.dn),
-               groups=entry.groups, keys=[parse_key_line(line)[1] for line in entry.keys], bad_keys=entry.bad_keys,
-               display_name=entry.display_name, email=entry.email)
+    row.update(
+        problem=problem,
+        took_ms=round((trio.current_time() - began_s) * 1000),
+        dn=clipped(entry.dn),
+        groups=entry.groups,
+        keys=[parse_key_line(line)[1] for line in entry.keys],
+        bad_keys=entry.bad_keys,
+        display_name=entry.display_name,
+        email=entry.email,
+    )

@@ -16,12 +16,35 @@ from raftmft.core.state import Refuse
 from raftmft.features.accounts.protocol_checks import allowed_protocols
 from raftmft.node.config.common.spelling import tidy_path
 
-EFFECTIVE = {"rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],
-             "limits": [{"limit": str, "value": None, "of": str}], "protocols": [str], "start_directory": str}
-_LIMITS = ("expires", "quota_bytes", "max_files", "max_sessions", "max_upload_bytes", "upload_rate", "download_rate",
-           "names", "networks", "hours", "protocols", "links", "link_protection", "totp_required", "totp_exempt",
-           "self_service_off", "trash_s",
-           "ftp_certificate_required", "ftp_allow_unclean_close", "ftp_raw_names", "ftp_session_reuse_exempt")
+EFFECTIVE = {
+    "rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],
+    "limits": [{"limit": str, "value": None, "of": str}],
+    "protocols": [str],
+    "start_directory": str,
+}
+_LIMITS = (
+    "expires",
+    "quota_bytes",
+    "max_files",
+    "max_sessions",
+    "max_upload_bytes",
+    "upload_rate",
+    "download_rate",
+    "names",
+    "networks",
+    "hours",
+    "protocols",
+    "links",
+    "link_protection",
+    "totp_required",
+    "totp_exempt",
+    "self_service_off",
+    "trash_s",
+    "ftp_certificate_required",
+    "ftp_allow_unclean_close",
+    "ftp_raw_names",
+    "ftp_session_reuse_exempt",
+)
 _OF_CLUSTER = {"max_sessions": SESSIONS_KEY, "upload_rate": UPLOAD_KEY, "download_rate": DOWNLOAD_KEY}
 
 
@@ -31,23 +54,44 @@ def effective(machine: Machine, user: str, path: str | None) -> dict[str, Any]:
     most = LIST | READ if own["read_only"] else ALL
     granted = [(at, rule) for at, rule in profile.view.rules.items() if at != profile.view.hidden]
     found = sorted(granted) if path is None else [_at(machine, user, path)]
-    holders = {USER: own, **{f"{GROUP} {name}": dict(terms) for name, terms in profile.groups.items()},
-               "cluster": {limit: machine.options.get(key) for limit, key in _OF_CLUSTER.items()}}
+    holders = {
+        USER: own,
+        **{f"{GROUP} {name}": dict(terms) for name, terms in profile.groups.items()},
+        "cluster": {limit: machine.options.get(key) for limit, key in _OF_CLUSTER.items()},
+    }
     if not profile.protocol_lists and (option := machine.options.row(PROTOCOLS_KEY)) and option.is_set:
         holders["cluster"]["protocols"] = option.value
     _add_defaults(machine, user, holders)
-    return {"rules": [{"path": path_text(at), "folder": rule.mount.folder or None, "rule": path_text(rule.path),
-                       "rights": words_of(rule.rights & most), "groups": list(rule.groups)} for at, rule in found],
-            "limits": [{"limit": limit, "value": terms[limit], "of": holder}
-                       for limit in _LIMITS for holder, terms in holders.items() if terms.get(limit)],
-            "protocols": allowed_protocols(machine, user), "start_directory": machine.profiles.start_directory(user)}
+    return {
+        "rules": [
+            {
+                "path": path_text(at),
+                "folder": rule.mount.folder or None,
+                "rule": path_text(rule.path),
+                "rights": words_of(rule.rights & most),
+                "groups": list(rule.groups),
+            }
+            for at, rule in found
+        ],
+        "limits": [
+            {"limit": limit, "value": terms[limit], "of": holder}
+            for limit in _LIMITS
+            for holder, terms in holders.items()
+            if terms.get(limit)
+        ],
+        "protocols": allowed_protocols(machine, user),
+        "start_directory": machine.profiles.start_directory(user),
+    }
 
 
 def _add_defaults(machine: Machine, user: str, holders: dict[str, Fields]) -> None:
     """Adds the cluster's defaults to the holders of limits, and removes the settings that others override."""
     requirement = machine.totp.requirement(user)
-    holders[CLUSTER] |= {TOTP_REQUIRED: requirement == CLUSTER, TRASH: machine.options.get(TRASH_KEY),
-                         SELF_SERVICE_OFF: machine.options.get(SELF_SERVICE_KEY) == OFF}
+    holders[CLUSTER] |= {
+        TOTP_REQUIRED: requirement == CLUSTER,
+        TRASH: machine.options.get(TRASH_KEY),
+        SELF_SERVICE_OFF: machine.options.get(SELF_SERVICE_KEY) == OFF,
+    }
     policy = machine.retention.policies.get(machine.profiles.of(user).view.uid)
     holders[USER][TRASH] = policy.trash_s if policy else 0
     trash_s = holders[USER][TRASH] or max(terms.get(TRASH, 0) for terms in holders.values())

@@ -29,8 +29,10 @@ from raftmft.text.amounts import duration_of
 
 PENDING = {"expires": str, "by": str, "sent_to": (str, None), "mail": (str, None)}
 _CREATED = {"sent_to": (str, None), "url": (str, None), "expires": str, "warnings": [str]}
-OPTIONS = (Field("ttl", "text", "how long the link is valid, like 12h, at most 30d; default: 7d", most=64),
-           Field("link", "flag", "return the link instead of mailing it"))
+OPTIONS = (
+    Field("ttl", "text", "how long the link is valid, like 12h, at most 30d; default: 7d", most=64),
+    Field("link", "flag", "return the link instead of mailing it"),
+)
 _NAME = Field("name", "text", "the user's name")
 _MAIL_STATES = {"waiting": "waiting", "done": "sent", "failed": "failed", "dropped": "failed"}
 
@@ -41,8 +43,9 @@ class InvitationsApi:
     `https_urls` returns the URLs of the members' HTTPS ports, by member id.
     """
 
-    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, member: str,
-                 https_urls: Callable[[], Mapping[str, str]]) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, vault: Sealer, member: str, https_urls: Callable[[], Mapping[str, str]]
+    ) -> None:
         self._machine, self._epoch, self._vault = machine, epoch, vault
         self._member, self._https_urls = member, https_urls
 
@@ -50,10 +53,27 @@ class InvitationsApi:
         """Returns the operations."""
         path = f"{V1}/users/{{name}}/invitation"
         return [
-            Operation("POST", path, "Invite a user to set up a login; the response has the link unless it is mailed",
-                      self._invite, _CREATED, OPERATOR, (_NAME,), body=OPTIONS, managers=True),
-            Operation("DELETE", path, "Withdraw a user's invitation and password reset links", self._withdraw, {},
-                      OPERATOR, (_NAME,), managers=True),
+            Operation(
+                "POST",
+                path,
+                "Invite a user to set up a login; the response has the link unless it is mailed",
+                self._invite,
+                _CREATED,
+                OPERATOR,
+                (_NAME,),
+                body=OPTIONS,
+                managers=True,
+            ),
+            Operation(
+                "DELETE",
+                path,
+                "Withdraw a user's invitation and password reset links",
+                self._withdraw,
+                {},
+                OPERATOR,
+                (_NAME,),
+                managers=True,
+            ),
         ]
 
     def origin(self) -> str:
@@ -82,9 +102,12 @@ class InvitationsApi:
     async def _invite(self, call: Call) -> Any:
         name, origin = await self._user(call), self.origin()
         value, path = await self.issue(UserInvite, name, call)
-        return {"sent_to": value["sent_to"] or None, "url": None if value["sent_to"] else origin + path,
-                "expires": iso(value["expires_ms"]),
-                "warnings": self.warnings(value["not_sent"]) + after_invitation(self._machine, name)}
+        return {
+            "sent_to": value["sent_to"] or None,
+            "url": None if value["sent_to"] else origin + path,
+            "expires": iso(value["expires_ms"]),
+            "warnings": self.warnings(value["not_sent"]) + after_invitation(self._machine, name),
+        }
 
     async def _withdraw(self, call: Call) -> Any:
         return await self._epoch.value(UserInvitationWithdraw(await self._user(call), call.actor))
@@ -111,6 +134,10 @@ def pending_invitation(machine: Machine, uid: int) -> dict[str, Any] | None:
     """Returns the user's invitation in the shape PENDING, or None."""
     for token in machine.password_tokens.of_user(uid, now_ms()):
         if token.kind == INVITATION:
-            return {"expires": iso(token.expires_ms), "by": token.created_by, "sent_to": token.sent_to or None,
-                    "mail": _MAIL_STATES.get(token.mail_state)}
+            return {
+                "expires": iso(token.expires_ms),
+                "by": token.created_by,
+                "sent_to": token.sent_to or None,
+                "mail": _MAIL_STATES.get(token.mail_state),
+            }
     return None

@@ -38,27 +38,51 @@ class AccountPreviews(Previews):
         return [
             self._route("user remove", OPERATOR, self._user_remove, name_field(USER), managers=True),
             self._route("user disable", OPERATOR, self._user_disable, name_field(USER), managers=True),
-            self._route("user revoke", OPERATOR, self._user_revoke, name_field(USER),
-                        Field("new_password", "flag", "preview the command with --password-stdin"),
-                        Field("remove_password", "flag", "preview the command with --remove-password"), managers=True),
+            self._route(
+                "user revoke",
+                OPERATOR,
+                self._user_revoke,
+                name_field(USER),
+                Field("new_password", "flag", "preview the command with --password-stdin"),
+                Field("remove_password", "flag", "preview the command with --remove-password"),
+                managers=True,
+            ),
             self._route("user key remove", OPERATOR, self._key_remove, name_field(USER), FINGERPRINT, managers=True),
             self._route("user api-key revoke", OPERATOR, self._api_key_revoke, name_field(USER), KEY_ID, managers=True),
-            self._route("user-ca remove", OPERATOR, partial(self._by_name, impact.authority_removal),
-                        name_field("certificate authority")),
+            self._route(
+                "user-ca remove",
+                OPERATOR,
+                partial(self._by_name, impact.authority_removal),
+                name_field("certificate authority"),
+            ),
             self._route("group remove", OPERATOR, self._group_remove, name_field(GROUP)),
-            self._route("group member remove", OPERATOR, self._member_leave, name_field(GROUP),
-                        Field(USER, "text", "the user's name", required=True)),
+            self._route(
+                "group member remove",
+                OPERATOR,
+                self._member_leave,
+                name_field(GROUP),
+                Field(USER, "text", "the user's name", required=True),
+            ),
             self._route("folder remove", OPERATOR, self._folder_remove, name_field(FOLDER), FORCE),
-            self._route("folder revoke", OPERATOR, self._revoke, name_field(FOLDER),
-                        Field(USER, "text", "the user whose grants are revoked"),
-                        Field(GROUP, "text", "instead of user: the group whose grants are revoked"),
-                        Field("at", "text", "only the grants at this mount point"),
-                        Field("path", "text", "only the grant for this path inside the folder")),
-            self._route("directory remove", ADMIN, partial(self._by_name, impact.directory_removal),
-                        name_field("LDAP directory")),
-            self._route("ban add", OPERATOR, self._ban,
-                        Field("network", "text", "an address or network", required=True),
-                        FORCE),
+            self._route(
+                "folder revoke",
+                OPERATOR,
+                self._revoke,
+                name_field(FOLDER),
+                Field(USER, "text", "the user whose grants are revoked"),
+                Field(GROUP, "text", "instead of user: the group whose grants are revoked"),
+                Field("at", "text", "only the grants at this mount point"),
+                Field("path", "text", "only the grant for this path inside the folder"),
+            ),
+            self._route(
+                "directory remove",
+                ADMIN,
+                partial(self._by_name, impact.directory_removal),
+                name_field("LDAP directory"),
+            ),
+            self._route(
+                "ban add", OPERATOR, self._ban, Field("network", "text", "an address or network", required=True), FORCE
+            ),
         ]
 
     async def _user_remove(self, call: Call) -> Impact:
@@ -74,8 +98,12 @@ class AccountPreviews(Previews):
 
     async def _user_revoke(self, call: Call) -> Impact:
         user = self._user(call)
-        result = revocation_impact(self._machine, user, sets_password=call.query.get("new_password", False),
-                                   removes_password=call.query.get("remove_password", False))
+        result = revocation_impact(
+            self._machine,
+            user,
+            sets_password=call.query.get("new_password", False),
+            removes_password=call.query.get("remove_password", False),
+        )
         if await read_view(self._machine.path, lambda view: view.pulls.of_users([user.name])):
             result.lines.append("The pull jobs that store files as this user keep running.")
         return result
@@ -95,14 +123,19 @@ class AccountPreviews(Previews):
 
     async def _member_leave(self, call: Call) -> Impact:
         group = composed(call.query["name"])
-        return await self._scan(impact.membership_removal, self._features, group,
-                                self._known_as(USER, call.query[USER]))
+        return await self._scan(
+            impact.membership_removal, self._features, group, self._known_as(USER, call.query[USER])
+        )
 
     async def _folder_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])
-        restorable = await read_view(self._machine.path, lambda view: sum(
-            view.fs.namespace.gate.restorable_count(tree)
-            for tree, in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)))
+        restorable = await read_view(
+            self._machine.path,
+            lambda view: sum(
+                view.fs.namespace.gate.restorable_count(tree)
+                for (tree,) in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)
+            ),
+        )
         result = await self._scan(removals.folder_removal, name, call.query.get("force", False), restorable)
         return await self._with_dependents(result, FOLDER, name, call)
 
@@ -112,9 +145,15 @@ class AccountPreviews(Previews):
             raise BadRequest("give either a user or a group")
         kind = USER if USER in query else GROUP
         at, path = (tidy_path(query[part]) if part in query else None for part in ("at", "path"))
-        return await self._scan(impact.revocation, self._features, composed(query["name"]), kind,
-                                self._known_as(kind, query[kind]),
-                                at, path)
+        return await self._scan(
+            impact.revocation,
+            self._features,
+            composed(query["name"]),
+            kind,
+            self._known_as(kind, query[kind]),
+            at,
+            path,
+        )
 
     async def _ban(self, call: Call) -> Impact:
         with validating():

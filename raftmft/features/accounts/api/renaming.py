@@ -31,8 +31,10 @@ from raftmft.text.mail_addresses import address_of, folded_address
 
 RENAMED = {"name": str, "done": bool, "sessions": [int], "warnings": [str]}
 WAITS_FOR_KEEPER = "Nothing has changed yet: a second keeper must make the same rename; see raftmft retention requests."
-_FIELDS = (Field("new_name", "text", "the user's new name", required=True),
-           Field(EMAIL, "text", "the new email address; by default, it changes only if it is the old name"))
+_FIELDS = (
+    Field("new_name", "text", "the user's new name", required=True),
+    Field(EMAIL, "text", "the new email address; by default, it changes only if it is the old name"),
+)
 
 
 class RenamingApi(Previews):
@@ -44,9 +46,19 @@ class RenamingApi(Previews):
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation("POST", f"{V1}/users/{{name}}/rename", "Rename a user, and update everything that names it",
-                          self._rename, RENAMED, OPERATOR, (name_field(USER),), body=_FIELDS),
-                self._route("user rename", OPERATOR, self._preview, name_field(USER), *_FIELDS)]
+        return [
+            Operation(
+                "POST",
+                f"{V1}/users/{{name}}/rename",
+                "Rename a user, and update everything that names it",
+                self._rename,
+                RENAMED,
+                OPERATOR,
+                (name_field(USER),),
+                body=_FIELDS,
+            ),
+            self._route("user rename", OPERATOR, self._preview, name_field(USER), *_FIELDS),
+        ]
 
     async def _preview(self, call: Call) -> Impact:
         return await self._impact(self._command(call.query["name"], call.query, call.actor))
@@ -96,6 +108,9 @@ class RenamingApi(Previews):
         try:
             seed = self._vault.open(sealed_as(command.name), row.sealed)
         except SealBroken:
-            raise Rejected(Code.CONFLICT, "the seed of the user's one-time codes cannot be opened; first give the user "
-                                          "a new one with raftmft user totp enable") from None
+            raise Rejected(
+                Code.CONFLICT,
+                "the seed of the user's one-time codes cannot be opened; first give the user "
+                "a new one with raftmft user totp enable",
+            ) from None
         return replace(command, seed=row.sealed, new_seed=await self._vault.seal(sealed_as(command.new_name), seed))

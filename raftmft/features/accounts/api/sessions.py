@@ -16,8 +16,16 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
-SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, "method": str, "client": str,
-           "protocol": str}
+SESSION = {
+    "id": int,
+    "user": str,
+    "address": str,
+    "member": str,
+    "since": str,
+    "method": str,
+    "client": str,
+    "protocol": str,
+}
 
 
 class SessionsApi:
@@ -31,13 +39,31 @@ class SessionsApi:
         user = Field("user", "text", "only this user's sessions")
         number = Field("id", "whole", "the session's id", low=1)
         return [
-            Operation("GET", f"{V1}/sessions", "List the open sessions on all members, oldest first", self._list,
-                      {"sessions": [SESSION]}, managers=True, query=(
-                          user, Field("contains", "text", "only sessions with this text in user, address or member"),
-                          Field("after", "whole", "only sessions after this id"), limit_field("sessions"),
-                          *sort_fields(SESSION))),
-            Operation("DELETE", f"{V1}/sessions/{{id}}", "End a session and disconnect its client", self._kill,
-                      {"user": str, "member": str}, OPERATOR, (number,), managers=True),
+            Operation(
+                "GET",
+                f"{V1}/sessions",
+                "List the open sessions on all members, oldest first",
+                self._list,
+                {"sessions": [SESSION]},
+                managers=True,
+                query=(
+                    user,
+                    Field("contains", "text", "only sessions with this text in user, address or member"),
+                    Field("after", "whole", "only sessions after this id"),
+                    limit_field("sessions"),
+                    *sort_fields(SESSION),
+                ),
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/sessions/{{id}}",
+                "End a session and disconnect its client",
+                self._kill,
+                {"user": str, "member": str},
+                OPERATOR,
+                (number,),
+                managers=True,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -51,9 +77,18 @@ class SessionsApi:
         found: list[dict[str, Any]] = []
         async for s in Walk().over(machine.sessions.each(**call.query), 2):
             if machine.managers.has(part, s.user):
-                found.append({
-                    "id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
-                    "since": iso(s.started_ms), "method": s.method, "client": s.client, "protocol": s.protocol})
+                found.append(
+                    {
+                        "id": s.id,
+                        "user": s.user,
+                        "address": s.address,
+                        "member": names.get(s.member, s.member),
+                        "since": iso(s.started_ms),
+                        "method": s.method,
+                        "client": s.client,
+                        "protocol": s.protocol,
+                    }
+                )
             if not sort and len(found) == end:
                 break
         if sort:

@@ -38,15 +38,23 @@ from raftmft.node.runtime.state import ReplicatedState
 
 _MORE: dict[str, Fields] = {
     GROUP: {"members": [str]},
-    FOLDER: {"files": int, "used_bytes": int, "partial_bytes": int,
-             "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights", f"{SUBDIRECTORY}?"), str)]}}
-_HOLDER = (Field(USER, "text", "the user that the grant is for"),
-           Field(GROUP, "text", "instead of user: the group that the grant is for"))
+    FOLDER: {
+        "files": int,
+        "used_bytes": int,
+        "partial_bytes": int,
+        "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights", f"{SUBDIRECTORY}?"), str)],
+    },
+}
+_HOLDER = (
+    Field(USER, "text", "the user that the grant is for"),
+    Field(GROUP, "text", "instead of user: the group that the grant is for"),
+)
 _GRANT = (*_HOLDER, *fields_of(Grant, without=(FOLDER,)))
 _WHICH = (*_HOLDER, *fields_of(Grant, without=(FOLDER, "rights", SUBDIRECTORY)))
 _LISTS = {
     GROUP: PagedList("groups", f"(SELECT name FROM terms WHERE kind = '{GROUP}')", SHARING),
-    FOLDER: PagedList("folders", "folders", SHARING, {"files": "files", "used_bytes": "file_bytes + partial_bytes"})}
+    FOLDER: PagedList("folders", "folders", SHARING, {"files": "files", "used_bytes": "file_bytes + partial_bytes"}),
+}
 
 
 class SharingApi:
@@ -62,15 +70,44 @@ class SharingApi:
         """Returns the operations."""
         members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
         return [
-            *self._of_kind(GROUP), *self._of_kind(FOLDER),
-            Operation("POST", members, "Add users to a group", self._join, group_policies.SHAPE, OPERATOR,
-                      body=(Field("users", "texts", "the users' names", required=True),)),
-            Operation("DELETE", members, "Remove a user from a group", self._leave, {}, OPERATOR,
-                      query=(Field(USER, "text", "the user's name", required=True),)),
-            Operation("POST", grants, "Grant a user or group rights in a folder", self._grant,
-                      shape_of(USER)["grants"][0], OPERATOR, body=_GRANT),
-            Operation("DELETE", grants, "Revoke all grants of a user or group in a folder that match the given fields",
-                      self._revoke, {}, OPERATOR, query=_WHICH),
+            *self._of_kind(GROUP),
+            *self._of_kind(FOLDER),
+            Operation(
+                "POST",
+                members,
+                "Add users to a group",
+                self._join,
+                group_policies.SHAPE,
+                OPERATOR,
+                body=(Field("users", "texts", "the users' names", required=True),),
+            ),
+            Operation(
+                "DELETE",
+                members,
+                "Remove a user from a group",
+                self._leave,
+                {},
+                OPERATOR,
+                query=(Field(USER, "text", "the user's name", required=True),),
+            ),
+            Operation(
+                "POST",
+                grants,
+                "Grant a user or group rights in a folder",
+                self._grant,
+                shape_of(USER)["grants"][0],
+                OPERATOR,
+                body=_GRANT,
+            ),
+            Operation(
+                "DELETE",
+                grants,
+                "Revoke all grants of a user or group in a folder that match the given fields",
+                self._revoke,
+                {},
+                OPERATOR,
+                query=_WHICH,
+            ),
         ]
 
     def _of_kind(self, kind: str) -> list[Operation]:
@@ -78,15 +115,43 @@ class SharingApi:
         shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
         force = (Field("force", "flag", "also delete the files in the folder"),) if kind == FOLDER else ()
         return [
-            Operation("GET", every, f"List the {SECTIONS[kind]}", partial(self._list, kind), {SECTIONS[kind]: [shape]},
-                      managers=kind == GROUP, query=_LISTS[kind].fields),
-            Operation("POST", every, f"Add a {kind}", partial(self._change, "add", kind), {}, OPERATOR,
-                      body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind))),
+            Operation(
+                "GET",
+                every,
+                f"List the {SECTIONS[kind]}",
+                partial(self._list, kind),
+                {SECTIONS[kind]: [shape]},
+                managers=kind == GROUP,
+                query=_LISTS[kind].fields,
+            ),
+            Operation(
+                "POST",
+                every,
+                f"Add a {kind}",
+                partial(self._change, "add", kind),
+                {},
+                OPERATOR,
+                body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind)),
+            ),
             Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
-            Operation("PATCH", one, f"Change the given fields of a {kind}", partial(self._change, "set", kind),
-                      group_policies.SHAPE if kind == GROUP else {}, OPERATOR, body=body_of(kind)),
-            Operation("DELETE", one, f"Remove a {kind} and its grants", partial(self._remove, kind),
-                      {"warnings": [str]}, OPERATOR, query=force),
+            Operation(
+                "PATCH",
+                one,
+                f"Change the given fields of a {kind}",
+                partial(self._change, "set", kind),
+                group_policies.SHAPE if kind == GROUP else {},
+                OPERATOR,
+                body=body_of(kind),
+            ),
+            Operation(
+                "DELETE",
+                one,
+                f"Remove a {kind} and its grants",
+                partial(self._remove, kind),
+                {"warnings": [str]},
+                OPERATOR,
+                query=force,
+            ),
         ]
 
     async def _list(self, kind: str, call: Call) -> Any:
@@ -136,8 +201,10 @@ class SharingApi:
             present = [grant for grant in self._grants_in(kind, name, _name(call)) if grant["at"] == tidy_path(at)]
             given[SUBDIRECTORY] = present[0].get(SUBDIRECTORY, "") if present else ""
         (grant,) = tidied(kind, {"grants": [{**given, FOLDER: _name(call), "at": at}]})["grants"]
-        if SUBDIRECTORY not in grant and any(SUBDIRECTORY in one and (one[FOLDER], one["at"]) == (
-                grant[FOLDER], grant["at"]) for one in self._catalog.grants(kind, name)):
+        if SUBDIRECTORY not in grant and any(
+            SUBDIRECTORY in one and (one[FOLDER], one["at"]) == (grant[FOLDER], grant["at"])
+            for one in self._catalog.grants(kind, name)
+        ):
             raise BadRequest(f"{name} has a subdirectory at {grant['at']}; revoke it first to mount the whole folder")
         await self._make(call, Change("grant", kind, name, grant))
         return grant
@@ -181,9 +248,14 @@ class SharingApi:
             members = Walk().over(catalog.each_member(name), 1 if part is None else 4)
             return {"name": name, **fields, "members": [one async for one in members if self._managers.has(part, one)]}
         files, size = catalog.stored(kind, name)
-        return {"name": name, **fields, "files": files, "used_bytes": size,
-                "partial_bytes": catalog.partial_bytes(kind, name),
-                "grants": [grant async for grant in Walk().over(catalog.each_grant_of(name), 4)]}
+        return {
+            "name": name,
+            **fields,
+            "files": files,
+            "used_bytes": size,
+            "partial_bytes": catalog.partial_bytes(kind, name),
+            "grants": [grant async for grant in Walk().over(catalog.each_grant_of(name), 4)],
+        }
 
 
 def _name(call: Call) -> str:

@@ -37,18 +37,51 @@ from raftmft.wire.gateway import IMPLICIT_FTPS
 SSH_PORT, FTP_PORT = 22, 21
 MAX_AS2_PARTNERS = 10
 SHEET = {
-    "user": str, "host": str, "port": int, "addresses": [str], "address_source": str, "user_keys": [str],
-    "has_password": bool, "has_totp": bool, "host_keys": [{"type": str, "fingerprint": str, "from": (str, None)}],
-    "known_hosts": [str], "folders": [{"path": str, "rights": [str]}], "limits": [{"limit": str, "value": str}],
-    "command": str, "warnings": [str], "text": str, "protocols": [str], "https_urls": [str],
-    "ftps_addresses": [str], "ftps_implicit_addresses": [str], "needs_ftps_certificate": bool, "start_directory": str,
-    "as2": [as2_sheet.PART]}
-_RIGHTS = {"list": "list", "read": "download", "write": "upload", "overwrite": "overwrite", "rename": "rename",
-           "delete": "delete", "mkdir": "create directories", "attributes": "set times and modes"}
-_LIMITS = {"quota_bytes": "Home directory quota", "max_files": "Files in the home directory",
-           "max_upload_bytes": "Maximum upload size", "names": "Allowed file names", "networks": "Allowed networks",
-           "hours": "Login hours", "max_sessions": "Concurrent sessions", "upload_rate": "Upload rate",
-           "download_rate": "Download rate", "expires": "Account expires"}
+    "user": str,
+    "host": str,
+    "port": int,
+    "addresses": [str],
+    "address_source": str,
+    "user_keys": [str],
+    "has_password": bool,
+    "has_totp": bool,
+    "host_keys": [{"type": str, "fingerprint": str, "from": (str, None)}],
+    "known_hosts": [str],
+    "folders": [{"path": str, "rights": [str]}],
+    "limits": [{"limit": str, "value": str}],
+    "command": str,
+    "warnings": [str],
+    "text": str,
+    "protocols": [str],
+    "https_urls": [str],
+    "ftps_addresses": [str],
+    "ftps_implicit_addresses": [str],
+    "needs_ftps_certificate": bool,
+    "start_directory": str,
+    "as2": [as2_sheet.PART],
+}
+_RIGHTS = {
+    "list": "list",
+    "read": "download",
+    "write": "upload",
+    "overwrite": "overwrite",
+    "rename": "rename",
+    "delete": "delete",
+    "mkdir": "create directories",
+    "attributes": "set times and modes",
+}
+_LIMITS = {
+    "quota_bytes": "Home directory quota",
+    "max_files": "Files in the home directory",
+    "max_upload_bytes": "Maximum upload size",
+    "names": "Allowed file names",
+    "networks": "Allowed networks",
+    "hours": "Login hours",
+    "max_sessions": "Concurrent sessions",
+    "upload_rate": "Upload rate",
+    "download_rate": "Download rate",
+    "expires": "Account expires",
+}
 _SFTP_SECTIONS = ("Connection", "Host key fingerprints", "Example for OpenSSH")
 
 Address = tuple[str, int]
@@ -61,21 +94,46 @@ class SheetApi:
     `https_urls` returns the URLs of the members' HTTPS ports, by member id. `ftp_ports` asks the members for theirs.
     """
 
-    def __init__(self, machine: Machine, epoch: Epoch, host_keys: Callable[[], Sequence[HostKey]],
-                 https_urls: Callable[[], Mapping[str, str]] = dict,
-                 ftp_ports: Callable[[], Awaitable[FtpPorts]] | None = None,
-                 gateways: Callable[[], Sequence[KnownGateway]] = list) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        host_keys: Callable[[], Sequence[HostKey]],
+        https_urls: Callable[[], Mapping[str, str]] = dict,
+        ftp_ports: Callable[[], Awaitable[FtpPorts]] | None = None,
+        gateways: Callable[[], Sequence[KnownGateway]] = list,
+    ) -> None:
         self._ftp_ports, self._gateways = ftp_ports, gateways
         self._machine, self._epoch, self._host_keys, self._https_urls = machine, epoch, host_keys, https_urls
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        address = Field("address", "text", "the HOST or HOST:PORT that the partner connects to; default: the option "
-                                           f"{PUBLIC_ADDRESS_KEY}, or the members' addresses")
-        return [Operation("GET", f"{V1}/users/{{name}}/sheet", "Get the connection sheet to send to a user", self._get,
-                          SHEET, where=(Field("name", "text", "the user's name"),), query=(address,), managers=True),
-                Operation("GET", f"{V1}/as2/partners/{{name}}/sheet", "Get the connection sheet of an AS2 partner",
-                          self._get_as2, {**as2_sheet.PART, "text": str}, OPERATOR)]
+        address = Field(
+            "address",
+            "text",
+            "the HOST or HOST:PORT that the partner connects to; default: the option "
+            f"{PUBLIC_ADDRESS_KEY}, or the members' addresses",
+        )
+        return [
+            Operation(
+                "GET",
+                f"{V1}/users/{{name}}/sheet",
+                "Get the connection sheet to send to a user",
+                self._get,
+                SHEET,
+                where=(Field("name", "text", "the user's name"),),
+                query=(address,),
+                managers=True,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/as2/partners/{{name}}/sheet",
+                "Get the connection sheet of an AS2 partner",
+                self._get_as2,
+                {**as2_sheet.PART, "text": str},
+                OPERATOR,
+            ),
+        ]
 
     async def _get_as2(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -103,9 +161,15 @@ class SheetApi:
         return sheet_of(machine, user, self._host_keys(), address, self._https_urls(), ftp_ports, self._gateways())
 
 
-def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], address: str = "",
-             https_urls: Mapping[str, str] | None = None, ftp_ports: FtpPorts = (),
-             gateways: Sequence[KnownGateway] = ()) -> Fields:
+def sheet_of(
+    machine: Machine,
+    user: UserRow,
+    host_keys: Sequence[HostKey],
+    address: str = "",
+    https_urls: Mapping[str, str] | None = None,
+    ftp_ports: FtpPorts = (),
+    gateways: Sequence[KnownGateway] = (),
+) -> Fields:
     """Returns a user's sheet. `address` replaces the cluster's. Raises BadRequest if it is invalid."""
     addresses, source = _addresses(machine, address)
     (host, port), access = addresses[0], effective(machine, user.name, None)
@@ -113,22 +177,31 @@ def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], addr
     names = ",".join(host if port == SSH_PORT else f"[{host}]:{port}" for host, port in addresses)
     rules = [rule for rule in access["rules"] if rule["rights"]]
     sheet: Fields = {
-        "user": user.name, "host": host, "port": port, "addresses": [address_text(*one) for one in addresses],
-        "address_source": source, "user_keys": [key.fingerprint for key in machine.users.keys(user.name)],
+        "user": user.name,
+        "host": host,
+        "port": port,
+        "addresses": [address_text(*one) for one in addresses],
+        "address_source": source,
+        "user_keys": [key.fingerprint for key in machine.users.keys(user.name)],
         "has_password": bool(user.password_hash or machine.catalog.terms(USER, user.name).get("directory")),
         "has_totp": machine.totp.get(user.name) is not None,
-        "host_keys": [{"type": key.kind, "fingerprint": key.fingerprint,
-                       "from": iso(key.due_ms) if key.state == NEXT else None} for key in keys],
+        "host_keys": [
+            {"type": key.kind, "fingerprint": key.fingerprint, "from": iso(key.due_ms) if key.state == NEXT else None}
+            for key in keys
+        ],
         "known_hosts": [f"{names} {key.line}" for key in keys],
         "folders": [{"path": rule["path"], "rights": rule["rights"]} for rule in rules],
         "start_directory": access["start_directory"],
-        "limits": [*_limits(access["limits"]), *_folder_quotas(machine, rules)]}
+        "limits": [*_limits(access["limits"]), *_folder_quotas(machine, rules)],
+    }
     sheet["protocols"] = machine.profiles.protocols(user.name)
     sheet["https_urls"] = _https_urls(machine, https_urls or {}) if HTTPS in sheet["protocols"] else []
     sheet |= _ftps(machine, user.name, ftp_ports if FTPS in sheet["protocols"] else (), gateways)
     partners = filter(None, map(machine.as2.profiles.partner, machine.as2.profiles.partners_of(user.name)))
-    sheet["as2"] = [as2_sheet.part_of(machine, one, _https_urls(machine, https_urls or {}))
-                    for one in islice(partners, MAX_AS2_PARTNERS)]
+    sheet["as2"] = [
+        as2_sheet.part_of(machine, one, _https_urls(machine, https_urls or {}))
+        for one in islice(partners, MAX_AS2_PARTNERS)
+    ]
     sheet["command"] = _command(sheet)
     return sheet | {"warnings": [*_warnings(machine, sheet), *_gateway_warnings(sheet, gateways)], "text": _text(sheet)}
 
@@ -167,11 +240,16 @@ def _ftps(machine: Machine, user: str, of_members: FtpPorts, gateways: Sequence[
         explicit = public if has_explicit else []
         implicit = [(host, implicit_ports[0]) for host, _ in public] if implicit_ports else []
     profile = machine.profiles.of(user)
-    needs_certificate = (profile.each(CERTIFICATES) or profile.each(CERTIFICATE_REQUIRED)
-                         or machine.options.get(FTP_CERTIFICATES_KEY) == ON)
-    return {"ftps_addresses": [address_text(*one) for one in explicit],
-            "ftps_implicit_addresses": [address_text(*one) for one in dict.fromkeys(implicit)],
-            "needs_ftps_certificate": bool(needs_certificate)}
+    needs_certificate = (
+        profile.each(CERTIFICATES)
+        or profile.each(CERTIFICATE_REQUIRED)
+        or machine.options.get(FTP_CERTIFICATES_KEY) == ON
+    )
+    return {
+        "ftps_addresses": [address_text(*one) for one in explicit],
+        "ftps_implicit_addresses": [address_text(*one) for one in dict.fromkeys(implicit)],
+        "needs_ftps_certificate": bool(needs_certificate),
+    }
 
 
 def _has_ftps(sheet: Fields) -> bool:
@@ -201,9 +279,19 @@ def _folder_quotas(machine: Machine, rules: list[Fields]) -> Iterator[Fields]:
 
 def _command(sheet: Fields) -> str:
     host = f"[{sheet['host']}]" if is_ipv6(sheet["host"]) else sheet["host"]
-    return shlex.join([
-        "sftp", "-o", "UserKnownHostsFile=known_hosts", "-o", "StrictHostKeyChecking=yes",
-        *(("-i", "PRIVATE_KEY") if sheet["user_keys"] else ()), "-P", str(sheet["port"]), f"{sheet['user']}@{host}"])
+    return shlex.join(
+        [
+            "sftp",
+            "-o",
+            "UserKnownHostsFile=known_hosts",
+            "-o",
+            "StrictHostKeyChecking=yes",
+            *(("-i", "PRIVATE_KEY") if sheet["user_keys"] else ()),
+            "-P",
+            str(sheet["port"]),
+            f"{sheet['user']}@{host}",
+        ]
+    )
 
 
 def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
@@ -212,8 +300,10 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
         yield f"the account is {state}, so the partner cannot log in"
     yield from dict.fromkeys(line for part in sheet["as2"] for line in part["warnings"])
     if len(sheet["as2"]) > 1:
-        yield (f"the sheet describes several AS2 partners (at most {MAX_AS2_PARTNERS}); for only one, use raftmft as2 "
-               "partner sheet")
+        yield (
+            f"the sheet describes several AS2 partners (at most {MAX_AS2_PARTNERS}); for only one, use raftmft as2 "
+            "partner sheet"
+        )
     if not sheet["protocols"] and machine.profiles.allows_protocol(sheet["user"], AS2):
         if not sheet["as2"]:
             yield "the user may use only AS2, and has no partner yet; see raftmft as2 partner add"
@@ -223,8 +313,11 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
         reason = f"no member has the setting {missing}" if missing else "may not use HTTPS either"
         yield f"the user may not use SFTP, and {reason}; see raftmft user show --effective"
     if not (sheet["user_keys"] or sheet["has_password"]):
-        yield ("the user has no password yet; see raftmft user invite" if sheet["https_urls"]
-               else "the user has no key and no password, and can log in only with a certificate")
+        yield (
+            "the user has no password yet; see raftmft user invite"
+            if sheet["https_urls"]
+            else "the user has no key and no password, and can log in only with a certificate"
+        )
     if machine.totp.is_outstanding(sheet["user"]):
         yield "a second factor is required, so the user can log in only after setting one up in the web client"
     if sheet["https_urls"] and not machine.options.get(PUBLIC_URL_KEY):
@@ -234,8 +327,10 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
     if _has_ftps(sheet) and not machine.options.get(FTP_ADDRESS_KEY):
         yield f"the FTPS addresses are the members' own; to give partners another, set the option {FTP_ADDRESS_KEY}"
     if sheet["address_source"] == "members" and SFTP in sheet["protocols"]:
-        yield ("these are the members' own addresses; if partners connect through a gateway, a load balancer or "
-               f"another name, give that address, or set the option {PUBLIC_ADDRESS_KEY}")
+        yield (
+            "these are the members' own addresses; if partners connect through a gateway, a load balancer or "
+            f"another name, give that address, or set the option {PUBLIC_ADDRESS_KEY}"
+        )
 
 
 def _gateway_warnings(sheet: Fields, gateways: Sequence[KnownGateway]) -> Iterator[str]:
@@ -246,28 +341,57 @@ def _gateway_warnings(sheet: Fields, gateways: Sequence[KnownGateway]) -> Iterat
 
 
 def _text(sheet: Fields) -> str:
-    logins = [*(f"SSH key {fingerprint}" for fingerprint in sheet["user_keys"]),
-              *(["password"] if sheet["has_password"] else [])] or ["SSH certificate"]
+    logins = [
+        *(f"SSH key {fingerprint}" for fingerprint in sheet["user_keys"]),
+        *(["password"] if sheet["has_password"] else []),
+    ] or ["SSH certificate"]
     connection = [
-        ("Protocol", "SFTP"), ("Host", sheet["host"]), ("Port", str(sheet["port"])),
-        *(("Alternative address", other) for other in sheet["addresses"][1:]), ("User name", sheet["user"]),
+        ("Protocol", "SFTP"),
+        ("Host", sheet["host"]),
+        ("Port", str(sheet["port"])),
+        *(("Alternative address", other) for other in sheet["addresses"][1:]),
+        ("User name", sheet["user"]),
         *(("Or with" if at else "Log in with", login) for at, login in enumerate(logins)),
         *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else []),
-        *([("Start directory", sheet["start_directory"])] if sheet["start_directory"] != "/" else [])]
+        *([("Start directory", sheet["start_directory"])] if sheet["start_directory"] != "/" else []),
+    ]
     key = " Replace PRIVATE_KEY with the path of your private key." if sheet["user_keys"] else ""
     sections = {
         "Connection": _columns(connection),
-        "Host key fingerprints": ["Continue only if your client shows one of these.", *_columns(
-            [(one["type"], one["fingerprint"] + (f" (from {one['from']})" if one["from"] else ""))
-             for one in sheet["host_keys"]])],
+        "Host key fingerprints": [
+            "Continue only if your client shows one of these.",
+            *_columns(
+                [
+                    (one["type"], one["fingerprint"] + (f" (from {one['from']})" if one["from"] else ""))
+                    for one in sheet["host_keys"]
+                ]
+            ),
+        ],
         "Web browser and HTTPS": _columns(_https_rows(sheet)),
         "FTPS": _columns(_ftps_rows(sheet)),
         **_as2_sections(sheet["as2"]),
-        "Folders": _columns([(one["path"], "full access" if len(one["rights"]) == len(_RIGHTS) else ", ".join(
-            _RIGHTS[right] for right in one["rights"])) for one in sheet["folders"]]),
+        "Folders": _columns(
+            [
+                (
+                    one["path"],
+                    "full access"
+                    if len(one["rights"]) == len(_RIGHTS)
+                    else ", ".join(_RIGHTS[right] for right in one["rights"]),
+                )
+                for one in sheet["folders"]
+            ]
+        ),
         "Limits": _columns([(one["limit"], one["value"]) for one in sheet["limits"]]),
-        "Example for OpenSSH": ["Save these lines in a file named known_hosts:", "", *sheet["known_hosts"], "",
-                                f"Then run this command in the same directory.{key}", "", sheet["command"]]}
+        "Example for OpenSSH": [
+            "Save these lines in a file named known_hosts:",
+            "",
+            *sheet["known_hosts"],
+            "",
+            f"Then run this command in the same directory.{key}",
+            "",
+            sheet["command"],
+        ],
+    }
     has_sftp = SFTP in sheet["protocols"]
     if not has_sftp:
         sections = {title: lines for title, lines in sections.items() if title not in _SFTP_SECTIONS}
@@ -288,18 +412,26 @@ def _page(heading: str, sections: Mapping[str, list[str]]) -> str:
 def _https_rows(sheet: Fields) -> list[tuple[str, str]]:
     if not (urls := sheet["https_urls"]):
         return []
-    return [("Address", urls[0]), *(("Alternative address", url) for url in urls[1:]), ("User name", sheet["user"]),
-            *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else [])]
+    return [
+        ("Address", urls[0]),
+        *(("Alternative address", url) for url in urls[1:]),
+        ("User name", sheet["user"]),
+        *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else []),
+    ]
 
 
 def _ftps_rows(sheet: Fields) -> list[tuple[str, str]]:
     if not _has_ftps(sheet):
         return []
     password = "password, directly followed by a one-time code (TOTP)" if sheet["has_totp"] else "password"
-    return [*(("Explicit TLS", address) for address in sheet["ftps_addresses"]),
-            *(("Implicit TLS", address) for address in sheet["ftps_implicit_addresses"]),
-            ("Transfer mode", "passive"), ("User name", sheet["user"]), ("Log in with", password),
-            *([("Client certificate", "required")] if sheet["needs_ftps_certificate"] else [])]
+    return [
+        *(("Explicit TLS", address) for address in sheet["ftps_addresses"]),
+        *(("Implicit TLS", address) for address in sheet["ftps_implicit_addresses"]),
+        ("Transfer mode", "passive"),
+        ("User name", sheet["user"]),
+        ("Log in with", password),
+        *([("Client certificate", "required")] if sheet["needs_ftps_certificate"] else []),
+    ]
 
 
 def _columns(rows: list[tuple[str, str]]) -> list[str]:

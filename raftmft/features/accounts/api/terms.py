@@ -19,8 +19,11 @@ def body_of(kind: str, without: Collection[str] = ()) -> tuple[Field, ...]:
 
 def shape_of(kind: str) -> dict[str, Any]:
     """Returns the shape of an answer."""
-    return {name: [GRANT_SHAPE] if name == "grants" else [str] if default == [] else type(default)
-            for name, default in DEFAULTS[kind].items() if name != "password_hash"}
+    return {
+        name: [GRANT_SHAPE] if name == "grants" else [str] if default == [] else type(default)
+        for name, default in DEFAULTS[kind].items()
+        if name != "password_hash"
+    }
 
 
 def tidied(kind: str, body: Fields) -> Fields:

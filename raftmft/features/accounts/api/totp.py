@@ -24,10 +24,27 @@ class TotpApi:
         one = f"{V1}/users/{{name}}/totp"
         secret = Field("secret", "text", "the seed in base32 or as an otpauth:// URI; omit it to generate one")
         return [
-            Operation("POST", one, "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
-                      self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,), managers=True),
-            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, group_policies.SHAPE,
-                      OPERATOR, (_NAME,), managers=True),
+            Operation(
+                "POST",
+                one,
+                "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
+                self._enable,
+                {"secret": str, "uri": str},
+                OPERATOR,
+                (_NAME,),
+                body=(secret,),
+                managers=True,
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Stop requiring one-time codes from a user",
+                self._disable,
+                group_policies.SHAPE,
+                OPERATOR,
+                (_NAME,),
+                managers=True,
+            ),
         ]
 
     async def _enable(self, call: Call) -> Any:

@@ -29,26 +29,61 @@ class UserCasApi:
         """Returns the operations."""
         all_, one = f"{V1}/user-cas", f"{V1}/user-cas/{{name}}"
         name = Field("name", "text", "the certificate authority's name", required=True)
-        what = (Field("serial", "whole", "select the certificate with this serial number", low=1, high=_MAX_SERIAL),
-                Field("key_id", "text", "instead of serial: select the certificates with this key id"),
-                Field("key", "text", "instead of serial: select the certificates of the key with this fingerprint"),
-                Field("lift", "flag", "lift the revocation, so that the certificates are accepted again"))
+        what = (
+            Field("serial", "whole", "select the certificate with this serial number", low=1, high=_MAX_SERIAL),
+            Field("key_id", "text", "instead of serial: select the certificates with this key id"),
+            Field("key", "text", "instead of serial: select the certificates of the key with this fingerprint"),
+            Field("lift", "flag", "lift the revocation, so that the certificates are accepted again"),
+        )
         return [
-            Operation("GET", all_, "List the certificate authorities for user logins", self._list,
-                      {"user_cas": [USER_CA]}),
-            Operation("POST", all_, "Add a certificate authority whose OpenSSH certificates authenticate users",
-                      self._add, {"fingerprint": str}, OPERATOR, body=(name, *fields_of(UserCa, without=("revoked",)))),
-            Operation("DELETE", one, "Remove a certificate authority, and stop accepting its certificates",
-                      self._remove, {"fingerprint": str}, OPERATOR, (name,)),
-            Operation("POST", f"{one}/revoked", "Revoke certificates of an authority, or lift a revocation",
-                      self._revoke, {}, OPERATOR, (name,), body=what),
+            Operation(
+                "GET", all_, "List the certificate authorities for user logins", self._list, {"user_cas": [USER_CA]}
+            ),
+            Operation(
+                "POST",
+                all_,
+                "Add a certificate authority whose OpenSSH certificates authenticate users",
+                self._add,
+                {"fingerprint": str},
+                OPERATOR,
+                body=(name, *fields_of(UserCa, without=("revoked",))),
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Remove a certificate authority, and stop accepting its certificates",
+                self._remove,
+                {"fingerprint": str},
+                OPERATOR,
+                (name,),
+            ),
+            Operation(
+                "POST",
+                f"{one}/revoked",
+                "Revoke certificates of an authority, or lift a revocation",
+                self._revoke,
+                {},
+                OPERATOR,
+                (name,),
+                body=what,
+            ),
         ]
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        return {"user_cas": [
-            {"name": row.name, "fingerprint": row.fingerprint, "key": row.line, "since": iso(row.added_ms),
-             "by": row.added_by, "revoked": list(row.revoked)} for row in self._state.machine.user_cas.list()]}
+        return {
+            "user_cas": [
+                {
+                    "name": row.name,
+                    "fingerprint": row.fingerprint,
+                    "key": row.line,
+                    "since": iso(row.added_ms),
+                    "by": row.added_by,
+                    "revoked": list(row.revoked),
+                }
+                for row in self._state.machine.user_cas.list()
+            ]
+        }
 
     async def _add(self, call: Call) -> Any:
         return await self._epoch.value(c.UserCaAdd(call.body["name"], key_line(call.body["key"]), call.actor))

@@ -32,7 +32,8 @@ CHOICES = (
     Field("complete", "flag", "the file has all users of its source"),
     Field("adopt", "flag", "record the file as imported already"),
     Field("restore_deleted", "flag", "add again what was deleted in the cluster"),
-    Field("overwrite", "texts", "the users whose conflicts are resolved in favor of the source"))
+    Field("overwrite", "texts", "the users whose conflicts are resolved in favor of the source"),
+)
 
 
 class UserImportApi:
@@ -44,12 +45,29 @@ class UserImportApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/user-import/salts", "Get the salts with which raftmft user import compares "
-                      "plaintext passwords", self.salts, role=OPERATOR, is_large=True),
-            Operation("POST", f"{V1}/user-import", "Import the users that raftmft user import has read", self.run,
-                      role=OPERATOR, most_bytes=MAX_FILE_BYTES, is_large=True, body=(
-                          Field("findings", "object", "what was read from the file", required=True),
-                          Field("dry_run", "flag", "report the changes without applying them"), *CHOICES))]
+            Operation(
+                "GET",
+                f"{V1}/user-import/salts",
+                "Get the salts with which raftmft user import compares plaintext passwords",
+                self.salts,
+                role=OPERATOR,
+                is_large=True,
+            ),
+            Operation(
+                "POST",
+                f"{V1}/user-import",
+                "Import the users that raftmft user import has read",
+                self.run,
+                role=OPERATOR,
+                most_bytes=MAX_FILE_BYTES,
+                is_large=True,
+                body=(
+                    Field("findings", "object", "what was read from the file", required=True),
+                    Field("dry_run", "flag", "report the changes without applying them"),
+                    *CHOICES,
+                ),
+            ),
+        ]
 
     async def salts(self, call: Call) -> Fields:
         """Returns the salt by user, or "" if any will do.
@@ -57,9 +75,13 @@ class UserImportApi:
         A salt lets its holder test guesses, so that of a password which no import has set needs the role that may
         export hashes.
         """
+
         def read(view: StateView) -> dict[str, str]:
-            salts = {name: salt_of(stored or "") for name, stored in view.rows("SELECT name, password_hash FROM users")
-                     if call.caller.role == ADMIN or not stored}
+            salts = {
+                name: salt_of(stored or "")
+                for name, stored in view.rows("SELECT name, password_hash FROM users")
+                if call.caller.role == ADMIN or not stored
+            }
             return salts | {name: record.salt for name, record in records_of(view.catalog, USER).items()}
 
         await self._epoch.barrier()
@@ -86,8 +108,9 @@ class UserImportApi:
             steps, done = await read_view(self._state.machine.path, plan)
         steps.reverse()
         handed_over = (steps.pop() for _ in range(len(steps)))  # the rehearsal needs their memory
-        await run_plan(self._epoch, self._state, handed_over, call.actor, dry_run=dry_run,
-                       on_encoded=resume_full_collections)
+        await run_plan(
+            self._epoch, self._state, handed_over, call.actor, dry_run=dry_run, on_encoded=resume_full_collections
+        )
         return done
 
 

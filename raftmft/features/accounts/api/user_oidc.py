@@ -32,25 +32,46 @@ class UserOidcApi:
         oidc = f"{V1}/user-oidc"
         secret = Field("client_secret", "text", "the client secret; omit it for a public client", most=1024)
         return [
-            Operation("GET", oidc, "Show the users' OpenID Connect provider and the redirect URI", self._show, PROVIDER,
-                      ADMIN),
-            Operation("PUT", oidc, "Set the OpenID Connect provider through which users sign in to the web client",
-                      self._set, PROVIDER, body=(*fields_of(UserProvider), secret)),
+            Operation(
+                "GET", oidc, "Show the users' OpenID Connect provider and the redirect URI", self._show, PROVIDER, ADMIN
+            ),
+            Operation(
+                "PUT",
+                oidc,
+                "Set the OpenID Connect provider through which users sign in to the web client",
+                self._set,
+                PROVIDER,
+                body=(*fields_of(UserProvider), secret),
+            ),
             Operation("DELETE", oidc, "Remove the users' OpenID Connect provider", self._remove, {}),
-            Operation("GET", f"{oidc}/bindings", "List the identities that are bound to users, sorted by user name",
-                      self._bindings, {"bindings": [BINDING]},
-                      query=(Field("after", "text", "only users after this name"), limit_field("bindings"))),
-            Operation("DELETE", f"{oidc}/bindings/{{name}}",
-                      "Unbind a user from its identity, so that the next single sign-on binds it again", self._unbind,
-                      {}, OPERATOR, (Field("name", "text", "the user's name"),), managers=True),
+            Operation(
+                "GET",
+                f"{oidc}/bindings",
+                "List the identities that are bound to users, sorted by user name",
+                self._bindings,
+                {"bindings": [BINDING]},
+                query=(Field("after", "text", "only users after this name"), limit_field("bindings")),
+            ),
+            Operation(
+                "DELETE",
+                f"{oidc}/bindings/{{name}}",
+                "Unbind a user from its identity, so that the next single sign-on binds it again",
+                self._unbind,
+                {},
+                OPERATOR,
+                (Field("name", "text", "the user's name"),),
+                managers=True,
+            ),
         ]
 
     async def _show(self, _: Call) -> Any:
         await self._epoch.barrier()
         found = self._machine.user_sign_ins.provider.get()
         origin = self._machine.options.get(PUBLIC_URL_KEY) or "https://HOST"
-        return {"redirect_uri": origin + OIDC_CALLBACK,
-                "provider": found and {field: getattr(found, field) for field in UserProvider.fields()}}
+        return {
+            "redirect_uri": origin + OIDC_CALLBACK,
+            "provider": found and {field: getattr(found, field) for field in UserProvider.fields()},
+        }
 
     async def _set(self, call: Call) -> Any:
         refuse_file_reference(call, "client_secret", "raftmft user oidc set --secret-file")
@@ -65,9 +86,12 @@ class UserOidcApi:
 
     async def _bindings(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return {"bindings": [
-            {"name": one.user, "issuer": one.issuer, "subject": one.subject, "since": iso(one.since_ms)}
-            for one in self._machine.user_sign_ins.provider.bindings(**call.query)]}
+        return {
+            "bindings": [
+                {"name": one.user, "issuer": one.issuer, "subject": one.subject, "since": iso(one.since_ms)}
+                for one in self._machine.user_sign_ins.provider.bindings(**call.query)
+            ]
+        }
 
     async def _unbind(self, call: Call) -> Any:
         await self._epoch.barrier()

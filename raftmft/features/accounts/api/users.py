@@ -53,23 +53,45 @@ from raftmft.text.addresses import networks_text
 
 HASHING = 2
 MAX_UNUSED_S = 100 * 366 * 86_400
-KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
-       "comment": str}
-USER = {"name": str, "uid": int, **shape_of(terms.USER), "login_problem": (str, None),
-        "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
-        "former_names": [str],
-        "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None),
-        "invitation": (PENDING, None), "invited": bool, "must_enroll": bool, "recovery_codes": int}
+KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int, "comment": str}
+USER = {
+    "name": str,
+    "uid": int,
+    **shape_of(terms.USER),
+    "login_problem": (str, None),
+    "has_password": bool,
+    "has_totp": bool,
+    "files": int,
+    "used_bytes": int,
+    "partial_bytes": int,
+    "former_names": [str],
+    "sessions": int,
+    "keys": [KEY],
+    "state": str,
+    "last_login": (str, None),
+    "last_address": (str, None),
+    "invitation": (PENDING, None),
+    "invited": bool,
+    "must_enroll": bool,
+    "recovery_codes": int,
+}
 CHANGED = {"remaining_access?": REMAINING, "warnings?": [str]}
-REVOKED = {"sessions": [int], "keys": [str], "api_keys": [str], "links": [int], "remaining_access": REMAINING,
-           "warnings": [str]}
+REVOKED = {
+    "sessions": [int],
+    "keys": [str],
+    "api_keys": [str],
+    "links": [int],
+    "remaining_access": REMAINING,
+    "warnings": [str],
+}
 _NAME = Field("name", "text", "the user's name")
 _FIELDS = {field.name: field for field in body_of(terms.USER)}
 _NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
 """A request without any of these fields becomes a command that every feature level supports."""
 _LIMITS = (
     Field("password", "text", "the password; an empty string means no password", most=MAX_PASSWORD_BYTES),
-    _FIELDS["quota_bytes"], _FIELDS["read_only"],
+    _FIELDS["quota_bytes"],
+    _FIELDS["read_only"],
     replace(_FIELDS["max_sessions"], high=MAX_SESSIONS),  # the bound of UserAdd and UserSet
     *_NEWER,
 )
@@ -78,8 +100,13 @@ _LIMITS = (
 class UsersApi:
     """The operations behind `raftmft user`. A manager can use them for the users in its groups."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = (),
-                 has_https_port: Callable[[], bool] = lambda: True) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        features: FeatureKinds = (),
+        has_https_port: Callable[[], bool] = lambda: True,
+    ) -> None:
         """A removal warns about the items of `features` that need what it removes."""
         self._features, self._has_https_port = features, has_https_port
         self._state, self._epoch = state, epoch
@@ -90,39 +117,125 @@ class UsersApi:
         users, one = f"{V1}/users", f"{V1}/users/{{name}}"
         keys, enabled = _FIELDS["keys"], _FIELDS["enabled"]
         line = Field("key", "text", "an OpenSSH public key line", required=True, most=1 << 14)
-        limits = (Field("from", "text", "the networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7; "
-                                        "default: all"),
-                  Field("expires", "time", "when the key expires; default: never"))
+        limits = (
+            Field(
+                "from",
+                "text",
+                "the networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7; default: all",
+            ),
+            Field("expires", "time", "when the key expires; default: never"),
+        )
         fingerprint = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
         name = Field("name", "text", "the new user's name", required=True)
         return [
-            Operation("GET", users, "List the users, sorted by name", self._list, {"users": [USER]}, managers=True,
-                      query=(Field("contains", "text", "only users with this text in their name, display name or "
-                                                       "email address"),
-                             Field("after", "text", "only users after this name"), limit_field("users"),
-                             Field("unused_s", "whole", "only users who have existed but were not used for this many "
-                                                        "seconds", low=1, high=MAX_UNUSED_S),
-                             *sort_fields(ORDERS))),
-            Operation("POST", users, "Add a user", self._add, {"uid": int, **group_policies.SHAPE}, OPERATOR,
-                      body=(name, keys, *_LIMITS), managers=True),
+            Operation(
+                "GET",
+                users,
+                "List the users, sorted by name",
+                self._list,
+                {"users": [USER]},
+                managers=True,
+                query=(
+                    Field("contains", "text", "only users with this text in their name, display name or email address"),
+                    Field("after", "text", "only users after this name"),
+                    limit_field("users"),
+                    Field(
+                        "unused_s",
+                        "whole",
+                        "only users who have existed but were not used for this many seconds",
+                        low=1,
+                        high=MAX_UNUSED_S,
+                    ),
+                    *sort_fields(ORDERS),
+                ),
+            ),
+            Operation(
+                "POST",
+                users,
+                "Add a user",
+                self._add,
+                {"uid": int, **group_policies.SHAPE},
+                OPERATOR,
+                body=(name, keys, *_LIMITS),
+                managers=True,
+            ),
             Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
-            Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
-                      self._effective, EFFECTIVE, where=(_NAME,), managers=True,
-                      query=(Field("path", "text", "only the rights at this path, as the user sees it"),)),
-            Operation("PATCH", one, "Change the given fields of a user", self._set, CHANGED, OPERATOR, (_NAME,),
-                      body=(enabled, *_LIMITS), managers=True),
-            Operation("POST", f"{one}/revoke", "End a user's sessions and sign-ins, and delete all keys and links",
-                      self._revoke, REVOKED, OPERATOR, (_NAME,), managers=True,
-                      body=(Field("password", "text", "a new password; default: keep it", most=MAX_PASSWORD_BYTES),
-                            Field("remove_password", "flag", "remove the password"))),
-            Operation("DELETE", one, "Remove a user, and delete the user's home with all its files", self._remove,
-                      {"sessions": [int], "warnings": [str]}, OPERATOR, (_NAME,), managers=True),
-            Operation("GET", f"{one}/keys", "List a user's public keys", self._list_keys, {"keys": [KEY]},
-                      where=(_NAME,), managers=True),
-            Operation("POST", f"{one}/keys", "Add a public key to a user", self._add_key, {"fingerprint": str},
-                      OPERATOR, (_NAME,), body=(line, *limits), managers=True),
-            Operation("DELETE", f"{one}/keys", "Remove a public key from a user", self._remove_key, {}, OPERATOR,
-                      (_NAME,), query=(fingerprint,), managers=True),
+            Operation(
+                "GET",
+                f"{one}/effective",
+                "Show a user's effective rights and limits, and where each comes from",
+                self._effective,
+                EFFECTIVE,
+                where=(_NAME,),
+                managers=True,
+                query=(Field("path", "text", "only the rights at this path, as the user sees it"),),
+            ),
+            Operation(
+                "PATCH",
+                one,
+                "Change the given fields of a user",
+                self._set,
+                CHANGED,
+                OPERATOR,
+                (_NAME,),
+                body=(enabled, *_LIMITS),
+                managers=True,
+            ),
+            Operation(
+                "POST",
+                f"{one}/revoke",
+                "End a user's sessions and sign-ins, and delete all keys and links",
+                self._revoke,
+                REVOKED,
+                OPERATOR,
+                (_NAME,),
+                managers=True,
+                body=(
+                    Field("password", "text", "a new password; default: keep it", most=MAX_PASSWORD_BYTES),
+                    Field("remove_password", "flag", "remove the password"),
+                ),
+            ),
+            Operation(
+                "DELETE",
+                one,
+                "Remove a user, and delete the user's home with all its files",
+                self._remove,
+                {"sessions": [int], "warnings": [str]},
+                OPERATOR,
+                (_NAME,),
+                managers=True,
+            ),
+            Operation(
+                "GET",
+                f"{one}/keys",
+                "List a user's public keys",
+                self._list_keys,
+                {"keys": [KEY]},
+                where=(_NAME,),
+                managers=True,
+            ),
+            Operation(
+                "POST",
+                f"{one}/keys",
+                "Add a public key to a user",
+                self._add_key,
+                {"fingerprint": str},
+                OPERATOR,
+                (_NAME,),
+                body=(line, *limits),
+                managers=True,
+            ),
+            Operation(
+                "DELETE",
+                f"{one}/keys",
+                "Remove a public key from a user",
+                self._remove_key,
+                {},
+                OPERATOR,
+                (_NAME,),
+                query=(fingerprint,),
+                managers=True,
+            ),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -175,20 +288,41 @@ class UsersApi:
             warnings += shared_address_warnings(machine, name)
             warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
             return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
-        added = await self._epoch.value(c.UserAdd(
-            name, await self._hash(name, body), _key_lines(body.get("keys", ())),
-            body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
+        added = await self._epoch.value(
+            c.UserAdd(
+                name,
+                await self._hash(name, body),
+                _key_lines(body.get("keys", ())),
+                body.get("quota_bytes", 0),
+                body.get("max_sessions", 0),
+                body.get("read_only", False),
+                call.actor,
+            )
+        )
         return added | await group_policies.warnings_for(machine, users=[name])
 
     async def _set(self, call: Call) -> Any:
         body = call.body
         if not body:
             raise BadRequest(
-                "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled")
+                "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled"
+            )
         name = await self._known_as(call)
-        value = {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
-            name, await self._hash(name, body), body.get("quota_bytes"),
-            body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
+        value = (
+            {}
+            if await self._arranged("set", name, call)
+            else await self._epoch.value(
+                c.UserSet(
+                    name,
+                    await self._hash(name, body),
+                    body.get("quota_bytes"),
+                    body.get("max_sessions"),
+                    body.get("read_only"),
+                    body.get("enabled"),
+                    call.actor,
+                )
+            )
+        )
         machine = self._state.machine
         if "password" in body:
             value = value | after_reset(machine, name)
@@ -224,8 +358,10 @@ class UsersApi:
             removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
         else:
             removed = await self._epoch.value(c.UserRemove(name, call.actor))
-        return {**removed,
-                "warnings": await dependents_of(self._state.machine, self._features, terms.USER, name, call.actor)}
+        return {
+            **removed,
+            "warnings": await dependents_of(self._state.machine, self._features, terms.USER, name, call.actor),
+        }
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}
@@ -240,7 +376,8 @@ class UsersApi:
 
     async def _remove_key(self, call: Call) -> Any:
         return await self._epoch.value(
-            c.UserKeyRemove(await self._known_as(call), call.query["fingerprint"], call.actor))
+            c.UserKeyRemove(await self._known_as(call), call.query["fingerprint"], call.actor)
+        )
 
     async def _known_as(self, call: Call) -> str:
         """Returns the requested user's stored name. New names are normalized, but older ones may not be."""
@@ -256,15 +393,23 @@ class UsersApi:
         del fields["password_hash"]
         last = machine.sessions.last_login(row.uid)
         return {
-            "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
-            "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
-            "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
+            "name": row.name,
+            "uid": row.uid,
+            **fields,
+            "has_password": bool(row.password_hash),
+            "has_totp": machine.totp.get(row.name) is not None,
+            "files": row.files,
+            "used_bytes": row.used_bytes,
+            "partial_bytes": row.partial_bytes,
+            "sessions": machine.sessions.count_of(row.uid),
             "keys": [described_key(key) for key in machine.users.keys(row.name)],
             "state": account_state(row.enabled, fields.get("expires"), now_ms()),
             "former_names": [one.name for one in machine.users.names.former(row.name)],
-            "last_login": last and iso(last.time_ms), "last_address": last and last.address,
+            "last_login": last and iso(last.time_ms),
+            "last_address": last and last.address,
             "invited": machine.password_tokens.is_invited(row),
-            "invitation": pending_invitation(machine, row.uid), "must_enroll": machine.totp.is_outstanding(row.name),
+            "invitation": pending_invitation(machine, row.uid),
+            "must_enroll": machine.totp.is_outstanding(row.name),
             "login_problem": login_problem(machine, row, now_ms(), has_https_port=self._has_https_port),
             "recovery_codes": machine.totp.recovery.count(row.uid),
         }
@@ -304,5 +449,12 @@ def _new_name(name: str) -> str:
 def described_key(key: KeyRow) -> dict[str, Any]:
     """Returns a key in the shape KEY."""
     kind, bits, comment = described(key.line)
-    return {"fingerprint": key.fingerprint, "key": key.line, "from": list(key.sources),
-            "expires": iso_or_none(key.expires_ms), "type": kind, "bits": bits, "comment": comment}
+    return {
+        "fingerprint": key.fingerprint,
+        "key": key.line,
+        "from": list(key.sources),
+        "expires": iso_or_none(key.expires_ms),
+        "type": kind,
+        "bits": bits,
+        "comment": comment,
+    }

@@ -18,13 +18,13 @@ from raftmft.text.amounts import Ambiguous, moment_of, size_of
 _LAST_SECOND = timedelta(days=1, seconds=-1)
 _SPELLINGS = {
     "user": "user, username, login, login name, account, account name, sftp user, sftp username, benutzer, "
-            "benutzername, anmeldename, utilisateur, nom d'utilisateur, identifiant, usuario",
+    "benutzername, anmeldename, utilisateur, nom d'utilisateur, identifiant, usuario",
     "user_id": "user id, login id",
     "name": "name, nom, nombre",
     "password": "password, pass, passwd, pwd, pw, initial password, passwort, kennwort, mot de passe, contraseña",
     "password_hash": "password hash, hash, hashed password, passwort hash",
     "keys": "key, keys, public key, public keys, pubkey, ssh key, ssh keys, ssh public key, authorized keys, "
-            "schlüssel, ssh schlüssel, öffentlicher schlüssel, clé publique, clave pública",
+    "schlüssel, ssh schlüssel, öffentlicher schlüssel, clé publique, clave pública",
     "groups": "group, groups, member of, gruppe, gruppen, groupe, groupes, grupo, grupos",
     "enabled": "enabled, active, is active, status, aktiv, actif, activo",
     "disabled": "disabled, locked, inactive, blocked, gesperrt, deaktiviert",
@@ -38,19 +38,19 @@ _SPELLINGS = {
     "download_rate": "download rate, download bandwidth",
     "names": "names, allowed names, file patterns",
     "networks": "networks, network, allowed networks, allowed ip, allowed ips, ip, ip address, ip addresses, "
-                "source ip, netze, ip adresse",
+    "source ip, netze, ip adresse",
     "hours": "hours, allowed hours, login hours, zeiten",
     "protocols": "protocols, allowed protocols",
     "start_directory": "start directory, start dir, initial directory, startverzeichnis",
     "expires": "expires, expiry, expiry date, expiration, expiration date, expires at, expires on, valid until, "
-               "end date, ablauf, ablaufdatum, gültig bis, date d'expiration, caducidad",
+    "end date, ablauf, ablaufdatum, gültig bis, date d'expiration, caducidad",
     "display_name": "display name, full name, real name, anzeigename, vollständiger name, nom complet, nombre completo",
     "first_name": "first name, given name, vorname, prénom",
     "last_name": "last name, surname, family name, nachname, nom de famille, apellido, apellidos",
     "email": "email, email address, mail, mail address, contact email, primary email, email adresse, mailadresse, "
-             "courriel, adresse email, correo, correo electrónico",
+    "courriel, adresse email, correo, correo electrónico",
     "note": "note, notes, remark, remarks, comment, comments, description, company, partner, department, contact, "
-            "phone, notiz, bemerkung, kommentar, beschreibung, firma, telefon, commentaire, société, empresa",
+    "phone, notiz, bemerkung, kommentar, beschreibung, firma, telefon, commentaire, société, empresa",
     "number": "id, uid, no, nr, number, index",
 }
 NAMING = ("user", "name", "user_id")
@@ -62,18 +62,27 @@ LEAST_BARE_BYTES = 1 << 20
 _SIZES = ("quota_bytes", "max_upload_bytes", "upload_rate", "download_rate")
 _FLAGS = ("enabled", "disabled", "read_only", "must_change_password")
 _TRUTHS = dict.fromkeys("yes y true t 1 1.0 x on ja j wahr oui vrai si sí verdadero".split(), True) | dict.fromkeys(
-    "no n false f 0 0.0 off nein falsch non faux falso".split(), False)
+    "no n false f 0 0.0 off nein falsch non faux falso".split(), False
+)
 _STATES = dict.fromkeys("enabled active aktiv actif activo".split(), True) | dict.fromkeys(
-    "disabled inactive locked blocked expired suspended inaktiv gesperrt deaktiviert inactif inactivo".split(), False)
+    "disabled inactive locked blocked expired suspended inaktiv gesperrt deaktiviert inactif inactivo".split(), False
+)
 _NO_LIMIT = ("none", "never", "unlimited", "no limit", "nie", "unbegrenzt")
 _UNIT = re.compile(r"(.*?)[\s_(\[-]*(?:in[ _])?([kmgt]i?b|bytes)(?:/s)?[)\]]?", re.IGNORECASE)
 _WHOLE = re.compile(r"(0|[1-9][0-9]*([., '\u2019][0-9]{3})*)([.,]0{1,2})?")
 _EXAMPLES = {
-    **dict.fromkeys(_FLAGS, "yes or no"), **dict.fromkeys(_SIZES, "a size with its unit, like 500 MB or 50 GiB"),
-    "max_files": "a whole number", "max_sessions": "a whole number", "groups": "comma-separated names",
-    "expires": "a date like 2027-03-01", "names": "patterns like *.csv,!*.exe",
-    "networks": "networks like 192.0.2.0/24,!192.0.2.7", "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin",
-    "protocols": "sftp, https, ftps, as2 or all", "start_directory": "a path like /in"}
+    **dict.fromkeys(_FLAGS, "yes or no"),
+    **dict.fromkeys(_SIZES, "a size with its unit, like 500 MB or 50 GiB"),
+    "max_files": "a whole number",
+    "max_sessions": "a whole number",
+    "groups": "comma-separated names",
+    "expires": "a date like 2027-03-01",
+    "names": "patterns like *.csv,!*.exe",
+    "networks": "networks like 192.0.2.0/24,!192.0.2.7",
+    "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin",
+    "protocols": "sftp, https, ftps, as2 or all",
+    "start_directory": "a path like /in",
+}
 
 
 def _letters(text: str) -> str:

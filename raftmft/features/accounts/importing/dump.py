@@ -22,8 +22,14 @@ from raftmft.text.display import clipped
 
 PRIMARY, SECONDARY, MEMBERSHIP = 1, 2, 3
 LIKE_SECONDS = range(10**9, 4 * 10**9)
-_PRIMARY_ONLY = {"upload_data_transfer", "download_data_transfer", "total_data_transfer", "password_strength",
-                 "password_policy", "enforce_secure_algorithms"}
+_PRIMARY_ONLY = {
+    "upload_data_transfer",
+    "download_data_transfer",
+    "total_data_transfer",
+    "password_strength",
+    "password_policy",
+    "enforce_secure_algorithms",
+}
 """Restrictions that cannot be carried over, and that members do not inherit from a secondary group."""
 
 
@@ -54,12 +60,15 @@ def parse(file: str, text: str) -> Fields:
         if isinstance(value, list) or "username" in value:
             value = {"users": value if isinstance(value, list) else [value]}
         if not isinstance(value.get("users"), list):
-            raise ValueError("there is no list of users as in an SFTPGo dump; for raftmft's own files, use raftmft "
-                             "apply")
+            raise ValueError(
+                "there is no list of users as in an SFTPGo dump; for raftmft's own files, use raftmft apply"
+            )
         return shaped(value, schema.DUMP)
     except json.JSONDecodeError as error:
-        raise ConfigError(f"{file}, line {error.lineno}, column {error.colno}: invalid JSON ({error.msg}); give the "
-                          "dump as SFTPGo wrote it") from None
+        raise ConfigError(
+            f"{file}, line {error.lineno}, column {error.colno}: invalid JSON ({error.msg}); give the "
+            "dump as SFTPGo wrote it"
+        ) from None
     except RecursionError:
         raise ConfigError(f"{file} is nested too deeply; give the dump as SFTPGo wrote it") from None
     except ValueError as error:
@@ -93,8 +102,10 @@ def with_groups(given: Fields, groups: dict[str, Fields]) -> EffectiveUser:
         if name in groups and kind in (PRIMARY, SECONDARY, MEMBERSHIP):
             _add_group(user, groups[name], kind)
         elif kind != MEMBERSHIP:
-            raise ValueError(f"the group {clipped(name, 64)} is not in the dump, or has no known type; dump users, "
-                             "groups and folders together")
+            raise ValueError(
+                f"the group {clipped(name, 64)} is not in the dump, or has no known type; dump users, "
+                "groups and folders together"
+            )
     if user.fields["filesystem"]["provider"] not in schema.PROVIDERS:
         user.restrictions["provider"] = "filesystem.provider names an unknown kind of storage"
     return user
@@ -103,8 +114,10 @@ def with_groups(given: Fields, groups: dict[str, Fields]) -> EffectiveUser:
 def _add_group(user: EffectiveUser, group: Fields, kind: int) -> None:
     skipped = ("virtual_folders", "user_settings") if kind == MEMBERSHIP else ("virtual_folders",)
     unknown = unknown_fields(group, schema.GROUP, without=skipped)
-    user.add_unknown({name: path for name, path in unknown.items() if kind == PRIMARY or name not in _PRIMARY_ONLY},
-                     f" of the group {group['name']}")
+    user.add_unknown(
+        {name: path for name, path in unknown.items() if kind == PRIMARY or name not in _PRIMARY_ONLY},
+        f" of the group {group['name']}",
+    )
     if kind == MEMBERSHIP:
         return
     settings, filters = group["user_settings"], user.fields["filters"]
@@ -141,8 +154,10 @@ def _add_paths(user: EffectiveUser, settings: Fields, mounts: list[Fields], kind
     permissions = [(path, shaped(words, [str], "permissions")) for path, words in settings["permissions"].items()]
     patterns = [(entry["path"], entry) for entry in settings["filters"]["file_patterns"]]
     tables: list[tuple[Fields, list[tuple[str, Any]]]] = [
-        (user.permissions, permissions), (user.patterns, patterns),
-        (user.mounts, [(mount["virtual_path"], mount) for mount in mounts])]
+        (user.permissions, permissions),
+        (user.patterns, patterns),
+        (user.mounts, [(mount["virtual_path"], mount) for mount in mounts]),
+    ]
     for table, entries in tables:
         for text, entry in entries:
             if not text.startswith("/"):

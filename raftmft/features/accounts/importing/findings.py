@@ -124,8 +124,12 @@ class Account:
             parse_limits(options)
         except Refuse:  # its text may quote a forced command, including secret arguments
             self.remark(f"the key {fingerprint} is left out because of its options", where)
-            self.hold("key-options", "the only key options that can be carried over are from (without host names), "
-                      'expiry-time, restrict and its parts, and command="internal-sftp"', where)
+            self.hold(
+                "key-options",
+                "the only key options that can be carried over are from (without host names), "
+                'expiry-time, restrict and its parts, and command="internal-sftp"',
+                where,
+            )
             return
         if split_options(self.keys.setdefault(fingerprint, f"{options} {key}".strip()))[0] != options:
             self.remark(f"the key {fingerprint} appears twice; the options of the first entry apply", where)
@@ -196,8 +200,11 @@ class Findings:
 
     def document(self) -> dict[str, dict[str, Fields]]:
         """Returns the findings as a document for `apply`."""
-        return {"users": {name: account.fields for name, account in self.users.items()}, "groups": self.groups,
-                "folders": self.folders}
+        return {
+            "users": {name: account.fields for name, account in self.users.items()},
+            "groups": self.groups,
+            "folders": self.folders,
+        }
 
 
 def note_of(*parts: str) -> str:

@@ -56,11 +56,20 @@ class Difference(NamedTuple):
         name, _, part = self.item.partition(" ")
         nouns = {"keys": f"the key {part}", "groups": f"the group {part}", "password_hash": "the password"}
         if noun := nouns.get(name):
-            return f"{noun} " + {"added": "is only in the source", "removed": "is only in the cluster",
-                                 "changed": "has other options or another comment" if part else "differs"}[self.change]
+            return (
+                f"{noun} "
+                + {
+                    "added": "is only in the source",
+                    "removed": "is only in the cluster",
+                    "changed": "has other options or another comment" if part else "differs",
+                }[self.change]
+            )
         if name == "enabled":
-            return ("disabled in the cluster, enabled in the source" if self.wanted is None
-                    else "enabled in the cluster, disabled in the source")
+            return (
+                "disabled in the cluster, enabled in the source"
+                if self.wanted is None
+                else "enabled in the cluster, disabled in the source"
+            )
         present, wanted = (told(name, value or TERMS[name].default) for value in (self.present, self.wanted))
         return f"{name} {present} in the cluster, {wanted} in the source"
 

@@ -24,9 +24,16 @@ from raftmft.features.accounts.importing.placeholders import PLACEHOLDER, USERNA
 from raftmft.node.config.common.spelling import new_name, tidy_path
 from raftmft.text.display import clipped
 
-_NEEDS = {"list": {"list"}, "read": {"download"}, "write": {"upload"}, "overwrite": {"overwrite"},
-          "rename": {"rename_files", "rename_dirs"}, "delete": {"delete_files", "delete_dirs"},
-          "mkdir": {"create_dirs"}, "attributes": {"chmod", "chtimes"}}
+_NEEDS = {
+    "list": {"list"},
+    "read": {"download"},
+    "write": {"upload"},
+    "overwrite": {"overwrite"},
+    "rename": {"rename_files", "rename_dirs"},
+    "delete": {"delete_files", "delete_dirs"},
+    "mkdir": {"create_dirs"},
+    "attributes": {"chmod", "chtimes"},
+}
 """Each right, and the permissions that it requires."""
 _ALL, _READ_ONLY, _NONE = ",".join(_NEEDS), "list,read", "none"
 _KNOWN = {"*", "rename", "delete", "chown", "copy", "create_symlinks"}.union(*_NEEDS.values())
@@ -104,12 +111,15 @@ class Mounts:
             if quotas != {0}:
                 self._found.folders[name][field] = min(quotas - {0})
             if len(quotas) > 1:
-                self._found.remarks.append(f"the users of the folder {name} had different quotas; the smallest is used "
-                                           f"as its {field}")
+                self._found.remarks.append(
+                    f"the users of the folder {name} had different quotas; the smallest is used as its {field}"
+                )
         places = {place for place in (*self._homes, *self._names) if place is not None}
         for outer in sorted({parent for place in places for parent in place.parents} & places):
-            self._found.remarks.append(f"other homes or folders were inside {clipped(str(outer))}; here they are "
-                                       "separate, and only a folder can be shared: see raftmft folder grant")
+            self._found.remarks.append(
+                f"other homes or folders were inside {clipped(str(outer))}; here they are "
+                "separate, and only a folder can be shared: see raftmft folder grant"
+            )
 
     def _home(self, account: Account, fields: Fields, place: PurePosixPath | None) -> str:
         name = self._names.get(place) if place else None
@@ -130,8 +140,10 @@ class Mounts:
             return {}
         self._use(account, name, mount)
         if any(mount[key] == IN_USERS_QUOTA and user.fields[key] > 0 for key in _QUOTAS):
-            account.hold("joint-quota", f"the folder {name} counted toward the user's quota, but here each folder has "
-                         "its own quota")
+            account.hold(
+                "joint-quota",
+                f"the folder {name} counted toward the user's quota, but here each folder has its own quota",
+            )
         unknown = schema.unknown_fields(mount, schema.MOUNT)
         if folder is not mount:
             unknown |= schema.unknown_fields(folder, schema.FOLDER)
@@ -139,8 +151,13 @@ class Mounts:
             unknown["provider"] = "filesystem.provider"
         if blocking := sorted(key for key in unknown if key.casefold() not in account.ignored):
             options = " ".join(f"--ignore {key}" for key in blocking)
-            return _withheld(account, at, name, f"{', '.join(unknown[key] for key in blocking)} cannot be carried over",
-                             f", or import with {options}")
+            return _withheld(
+                account,
+                at,
+                name,
+                f"{', '.join(unknown[key] for key in blocking)} cannot be carried over",
+                f", or import with {options}",
+            )
         if mount["subpath"] and mount["exposed_subpaths"]:
             return _withheld(account, at, name, "it has both subpath and exposed_subpaths")
         is_shared = not self._is_private(mount["name"], folder)
@@ -193,18 +210,21 @@ def closest(path: str, among: Container[str]) -> str:
 
 
 def _grant(target: Target, at: str, path: str, rights: str) -> Fields:
-    grant = {"folder": target.folder, "at": at, "path": path[len(at.rstrip("/")):] or "/", "rights": rights}
+    grant = {"folder": target.folder, "at": at, "path": path[len(at.rstrip("/")) :] or "/", "rights": rights}
     return grant if target.subdirectory == "/" else grant | {"subdirectory": target.subdirectory}
 
 
 def _withheld(account: Account, at: str, folder: str, reason: str, alternative: str = "") -> dict[str, Target]:
-    account.remark(f"gets no rights in the folder {folder} at {clipped(at)}: {reason}; grant what is safe with "
-                   f"raftmft folder grant{alternative}")
+    account.remark(
+        f"gets no rights in the folder {folder} at {clipped(at)}: {reason}; grant what is safe with "
+        f"raftmft folder grant{alternative}"
+    )
     return {at: Target(folder, is_withheld=True)}
 
 
-def _exposed(account: Account, user: EffectiveUser, at: str, subpaths: list[str], folder: str,
-             is_shared: bool) -> dict[str, Target]:
+def _exposed(
+    account: Account, user: EffectiveUser, at: str, subpaths: list[str], folder: str, is_shared: bool
+) -> dict[str, Target]:
     """Each exposed subpath is a mount of its own below `at`, which itself stays part of the enclosing mount."""
     targets = {}
     for subpath in subpaths:
@@ -213,8 +233,10 @@ def _exposed(account: Account, user: EffectiveUser, at: str, subpaths: list[str]
             if subdirectory == "/":
                 raise UnresolvedPath("it names no directory")
         except UnresolvedPath as error:
-            account.remark(f"the entry '{clipped(subpath)}' in exposed_subpaths of the folder {folder} is left out "
-                           f"({error}); grant what is safe with raftmft folder grant")
+            account.remark(
+                f"the entry '{clipped(subpath)}' in exposed_subpaths of the folder {folder} is left out "
+                f"({error}); grant what is safe with raftmft folder grant"
+            )
         else:
             targets[tidy_path(f"{at}/{filled(subpath, user.values)}")] = Target(folder, subdirectory, is_shared)
     return targets
@@ -243,8 +265,10 @@ def _rights(account: Account, permissions: dict[str, list[str]]) -> dict[str, st
         given = _KNOWN if "*" in given else given.union(*(_NEEDS[word] for word in given & {"rename", "delete"}))
         rights[path] = ",".join(right for right, needs in _NEEDS.items() if needs <= given) or _NONE
         if halves := [right for right, needs in _NEEDS.items() if needs & given and not needs <= given]:
-            account.remark(f"had only some of the permissions for {' and '.join(halves)} at {clipped(path)}, so these "
-                           "rights are not granted")
+            account.remark(
+                f"had only some of the permissions for {' and '.join(halves)} at {clipped(path)}, so these "
+                "rights are not granted"
+            )
     return rights
 
 

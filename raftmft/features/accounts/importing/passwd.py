@@ -6,10 +6,14 @@ import re
 
 _ID = "[0-9]{1,10}"
 FORMS = {
-    "passwd": (re.compile(rf"[^:,;\t\"]+:[^:]*:{_ID}:{_ID}:[^:]*:(/[^:]*)?:[^:]*"),
-               "name:password:uid:gid:comment:home:shell"),
-    "shadow": (re.compile(rf"[^:]+:[^:]*(:(-1|{_ID})?){{6}}:[^:]*"),
-               "name:hash:changed:min:max:warn:inactive:expires:"),
+    "passwd": (
+        re.compile(rf"[^:,;\t\"]+:[^:]*:{_ID}:{_ID}:[^:]*:(/[^:]*)?:[^:]*"),
+        "name:password:uid:gid:comment:home:shell",
+    ),
+    "shadow": (
+        re.compile(rf"[^:]+:[^:]*(:(-1|{_ID})?){{6}}:[^:]*"),
+        "name:hash:changed:min:max:warn:inactive:expires:",
+    ),
     "group": (re.compile(rf"[^:]+:[^:]*:{_ID}:[^:]*"), "name:password:gid:members"),
 }
 

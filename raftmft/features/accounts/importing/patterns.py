@@ -59,8 +59,10 @@ def names_of(account: Account, entries: dict[str, Fields], areas: dict[str, Area
         if not chosen.is_within(name_filter):
             account.hold("file_patterns", f"names cannot be limited for {clipped(path)} alone")
         elif not name_filter.is_within(chosen):
-            account.remark(f"fewer names are allowed in {clipped(path)} than before, because one set of patterns "
-                           "applies to all directories; change it with raftmft user set --names")
+            account.remark(
+                f"fewer names are allowed in {clipped(path)} than before, because one set of patterns "
+                "applies to all directories; change it with raftmft user set --names"
+            )
     if any(_INEXPRESSIBLE.search(_CLASS.sub("?", pattern)) for pattern in chosen.allowed + chosen.denied):
         account.hold("file_patterns", "a name pattern has a character that means something else here")
         return []
@@ -82,8 +84,9 @@ def _check_existing_files(account: Account, area: Area, name_filter: NameFilter)
         return
     reaches_files = area.rights - _NOT_ON_EXISTING_FILES or (name_filter.hides and "list" in area.rights)
     if reaches_files and area.is_shared:
-        account.hold("file_patterns", "the patterns also prevented seeing, reading or changing files in a shared "
-                     "folder")
+        account.hold(
+            "file_patterns", "the patterns also prevented seeing, reading or changing files in a shared folder"
+        )
     elif reaches_files or "mkdir" in area.rights:
         account.remark("its patterns limit only the names that it gives to files, not directories or existing files")
 
@@ -93,5 +96,9 @@ def _translated(pattern: str) -> str:
     if pattern in ("none", "never", "unlimited"):  # alone, these words would mean "no limit"
         return f"[{pattern[0]}]{pattern[1:]}"
     pattern = _CLASS.sub(lambda match: f"[{'!' if match[1] else ''}{match[2]}]", pattern)
-    return "".join(letter if letter.isascii() or letter.upper() == letter or len(letter.upper()) > 1
-                   else f"[{letter}{letter.upper()}]" for letter in pattern)
+    return "".join(
+        letter
+        if letter.isascii() or letter.upper() == letter or len(letter.upper()) > 1
+        else f"[{letter}{letter.upper()}]"
+        for letter in pattern
+    )

@@ -30,6 +30,7 @@ def values_of(user: Fields) -> dict[str, str]:
 
 def filled(text: str, values: dict[str, str]) -> str:
     """Replaces the placeholders in one pass. Raises UnresolvedPath if one has no value that names a directory."""
+
     def value_of(match: re.Match[str]) -> str:
         names = re.split(r"[/\\]", values.get(match[0], "").strip("/"))
         if {"", ".", ".."} & {name.strip() for name in names}:

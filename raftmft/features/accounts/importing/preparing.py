@@ -73,17 +73,24 @@ def folders_of(fields: Fields) -> set[str]:
 def hold_for_folders(account: Account, foreign: set[str]) -> None:
     """Holds a user who would get access to one of these folders, which do not come from the user's source."""
     for name in sorted(foreign & folders_of(account.fields)):
-        account.hold("existing-folder", f"it would get access to the existing folder {name}, whose files and quota "
-                     "may belong to others")
+        account.hold(
+            "existing-folder",
+            f"it would get access to the existing folder {name}, whose files and quota may belong to others",
+        )
 
 
 def report(found: Findings, new: list[Account], done: Fields, *, dry_run: bool) -> Fields:
     """Returns the lists in `done`, the `added` users, the `disabled` ones among them, and the `remarks`."""
-    return {"dry_run": dry_run, "changes": done["changes"], "skipped": done["skipped"],
-            "differences": done.get("differences", []), "warnings": done.get("warnings", []),
-            "added": [account.name for account in new],
-            "disabled": [account.name for account in new if not account.fields.get("enabled", True)],
-            "remarks": list(dict.fromkeys([*(line for account in new for line in account.remarks), *found.remarks]))}
+    return {
+        "dry_run": dry_run,
+        "changes": done["changes"],
+        "skipped": done["skipped"],
+        "differences": done.get("differences", []),
+        "warnings": done.get("warnings", []),
+        "added": [account.name for account in new],
+        "disabled": [account.name for account in new if not account.fields.get("enabled", True)],
+        "remarks": list(dict.fromkeys([*(line for account in new for line in account.remarks), *found.remarks])),
+    }
 
 
 def _check_existing_names(cluster: Cluster, found: Findings, new: list[Account], known: set[str]) -> None:
@@ -114,11 +121,16 @@ def _omit_newer_fields(level: int, found: Findings) -> None:
 
 def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
     """Raises ConfigError if the cluster cannot mount a subdirectory yet, and one of the accounts needs that."""
-    needing = [account for account in accounts
-               if any(grant.get("subdirectory", "/") not in ("", "/") for grant in account.fields.get("grants", ()))]
+    needing = [
+        account
+        for account in accounts
+        if any(grant.get("subdirectory", "/") not in ("", "/") for grant in account.fields.get("grants", ()))
+    ]
     if needing and cluster.level() < SAFE_TRASH:
-        raise ConfigError(f"{needing[0].where}: a mount with a subpath needs feature level {SAFE_TRASH}; upgrade all "
-                          "members of the cluster, then import again")
+        raise ConfigError(
+            f"{needing[0].where}: a mount with a subpath needs feature level {SAFE_TRASH}; upgrade all "
+            "members of the cluster, then import again"
+        )
 
 
 def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:
@@ -127,14 +139,16 @@ def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Acco
     if people and cluster.level() < RELEASE_0_4:
         for account in people:
             account.add_note(account.fields.pop(DISPLAY_NAME, ""), account.fields.pop(EMAIL, ""))
-        found.remarks.append(f"display names and email addresses need feature level {RELEASE_0_4}, and are kept "
-                             "only in the notes")
+        found.remarks.append(
+            f"display names and email addresses need feature level {RELEASE_0_4}, and are kept only in the notes"
+        )
     international = [account for account in people if not account.fields.get(EMAIL, "").isascii()]
     if international and cluster.level() < RELEASE_0_5:
         for account in international:
             account.add_note(account.fields.pop(EMAIL))
-        found.remarks.append(f"email addresses that are not ASCII need feature level {RELEASE_0_5}, and are kept only "
-                             "in the notes")
+        found.remarks.append(
+            f"email addresses that are not ASCII need feature level {RELEASE_0_5}, and are kept only in the notes"
+        )
 
 
 def _check_passwords(cluster: Cluster, found: Findings, accounts: list[Account], known: set[str]) -> None:

@@ -12,7 +12,7 @@ from raftmft.features.accounts.importing.sftpgo import read_sftpgo
 from raftmft.features.accounts.importing.sheet import read_sheet
 from raftmft.text.encodings import text_of_bytes
 
-_JSON = re.compile(r'\s*(\{|\[\s*[\[{\]]|/[/*].*\s*\{)')
+_JSON = re.compile(r"\s*(\{|\[\s*[\[{\]]|/[/*].*\s*\{)")
 _FENCE = re.compile(r"^```[a-z]*$", re.MULTILINE)
 """A code fence around text that was copied from a wiki or a chat."""
 _PACKED = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
@@ -28,8 +28,10 @@ def read_upload(found: Findings, file: str, data: bytes, *, encoding: str | None
     """Fills the findings from a CSV file or an SFTPGo dump, with at least one user, or raises ConfigError."""
     text = decoded(found, file, data, encoding)
     if is_passwd(text) or looks_like("shadow", text):
-        raise ConfigError(f"{file} is a passwd or shadow file, whose users' keys are in other files; import it with "
-                          "raftmft user import")
+        raise ConfigError(
+            f"{file} is a passwd or shadow file, whose users' keys are in other files; import it with "
+            "raftmft user import"
+        )
     read_text(found, file, text, with_passwords=with_passwords)
     require_users(found, file)
 
@@ -60,18 +62,21 @@ def decoded(found: Findings, file: str, data: bytes, encoding: str | None) -> st
             raise LookupError(encoding)
         text = text_of_bytes(data.decode(encoding).encode() if encoding else data)
     except LookupError:
-        raise UnknownEncoding("--encoding is not a known encoding; use a name such as cp1250, cp850 or "
-                              "mac-roman.") from None
+        raise UnknownEncoding(
+            "--encoding is not a known encoding; use a name such as cp1250, cp850 or mac-roman."
+        ) from None
     except ValueError as error:
         if encoding:
             raise ConfigError(f"{file} is not valid {encoding} text; give another --encoding") from None
         # If only some lines are UTF-8, either encoding would corrupt names and passwords.
-        if b"\0" in data or any(not line.isascii() and "\ufffd" not in line.decode(errors="replace")
-                                for line in data.splitlines()):
+        if b"\0" in data or any(
+            not line.isascii() and "\ufffd" not in line.decode(errors="replace") for line in data.splitlines()
+        ):
             raise ConfigError(f"{file}: {error}") from None
         text = text_of_bytes(data.decode("cp1252", "replace").encode())
-        found.remarks.append(f"{file} is not UTF-8 and is read as Windows-1252; use --encoding to choose another "
-                             "encoding")
+        found.remarks.append(
+            f"{file} is not UTF-8 and is read as Windows-1252; use --encoding to choose another encoding"
+        )
     if "\0" in text:
         line = text.partition("\0")[0].count("\n") + 1
         raise ConfigError(f"{file}, line {line}: the file contains zero bytes, so it is not text; copy the file again")

@@ -27,11 +27,13 @@ _FOUND_IN = {"key-options": "keys", "password-ageing": "password_hash"}
 """Restrictions that show only if a field is read."""
 _QUOTAS = {"quota_bytes", "max_files"}
 _PARTIAL = "the file may be partial; if it has all users, add --complete"
-_ACCESS = {"": ("although removed from the source", "disable USER"),
-           "enabled": ("although disabled or restricted in the source", "disable USER"),
-           "expires": ("after the source's expiry date", "set USER --expires DATE"),
-           "keys": ("with a key that was not found in the source", "key remove USER FINGERPRINT"),
-           "password_hash": ("with a password that was not found in the source", "set USER --password-stdin")}
+_ACCESS = {
+    "": ("although removed from the source", "disable USER"),
+    "enabled": ("although disabled or restricted in the source", "disable USER"),
+    "expires": ("after the source's expiry date", "set USER --expires DATE"),
+    "keys": ("with a key that was not found in the source", "key remove USER FINGERPRINT"),
+    "password_hash": ("with a password that was not found in the source", "set USER --password-stdin"),
+}
 """By field: how a user logs in whom the source would refuse, and the command that ends this."""
 
 
@@ -52,8 +54,11 @@ def records_of(catalog: Catalog, kind: str) -> dict[str, Record]:
     query = "SELECT name, origin, record FROM imported_accounts WHERE kind = ? ORDER BY name"
     rows = catalog.rows(query, kind) if catalog.level >= RELEASE_0_5 else []
     renamed = renamed_imports(catalog) if kind == USER else {}
-    return {name: Record(**json.loads(record)) for name, origin, record in rows
-            if name in renamed or origin_of(catalog, kind, name) in (0, origin)}
+    return {
+        name: Record(**json.loads(record))
+        for name, origin, record in rows
+        if name in renamed or origin_of(catalog, kind, name) in (0, origin)
+    }
 
 
 class Reconciliation:
@@ -78,8 +83,11 @@ class Reconciliation:
             raise ValueError(f"--overwrite names users that the source does not have: {some_of(unknown)}")
         live = [name for name, record in own.items() if record.reasons != [REMOVED] and catalog.has(USER, name)]
         missing = [name for name in live if name not in found.users]
-        doubted = set() if self._choices.complete else {
-            name for name in missing if 2 * len(missing) > len(live) or not is_same_file(own[name], found.file)}
+        doubted = (
+            set()
+            if self._choices.complete
+            else {name for name in missing if 2 * len(missing) > len(live) or not is_same_file(own[name], found.file)}
+        )
 
         # A folder's quota comes from its users, so a part of them may give a wrong one.
         unread = DEFAULTS[FOLDER].keys() - {"note", *(() if doubted else _QUOTAS)}
@@ -101,11 +109,14 @@ class Reconciliation:
                 if catalog.has(kind, name):
                     self._report(kind, name, "", "removed", "is not in the file", f"an import never removes a {kind}")
         self._remark_on_protocols(default_protocols)
-        self._done["warnings"] += [f"{some_of(names)} can still log in {how}; {step}"
-                                   for (how, step), names in self._still_admitted.items()]
+        self._done["warnings"] += [
+            f"{some_of(names)} can still log in {how}; {step}" for (how, step), names in self._still_admitted.items()
+        ]
         self._remark_on_others()
         return report(found, self._new, self._done, dry_run=self._dry_run) | {
-            "sync": self._choices.sync, "source": self._source}
+            "sync": self._choices.sync,
+            "source": self._source,
+        }
 
     def _own(self, kind: str) -> dict[str, Record]:
         return {name: record for name, record in self._records[kind].items() if record.source == self._source}
@@ -135,14 +146,18 @@ class Reconciliation:
             unread |= {"enabled"}
         elif record and record.reasons and "disabled" not in record.reasons:  # the import itself disabled the user
             unread -= {"enabled"}
-        if account.password_problem and fields.get("password_hash") != (present or {}).get("password_hash") and (
-                not record or digest_of(fields.get("password_hash")) != record.base.get("password_hash")):
+        if (
+            account.password_problem
+            and fields.get("password_hash") != (present or {}).get("password_hash")
+            and (not record or digest_of(fields.get("password_hash")) != record.base.get("password_hash"))
+        ):
             fields.pop("password_hash", None)
             account.remark(f"the password is left out: {account.password_problem}")
         self._object(USER, name, fields, unread, account)
 
-    def _object(self, kind: str, name: str, fields: Fields, unread: Collection[str],
-                account: Account | None = None) -> None:
+    def _object(
+        self, kind: str, name: str, fields: Fields, unread: Collection[str], account: Account | None = None
+    ) -> None:
         wanted, stored = items_of(fields), self._records[kind].get(name)
         fresh = Record(self._source, self._found.file, base_of(wanted))
         if account:
@@ -163,8 +178,9 @@ class Reconciliation:
             self._describe("add", kind, name, DEFAULTS[kind], fields)
             self._new += [account] if account else []
 
-    def _existing(self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str],
-                  fresh: Record) -> None:
+    def _existing(
+        self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str], fresh: Record
+    ) -> None:
         """Plans an object that both sides have."""
         ours, stored = items_of(present), self._records[kind].get(name)
         overwrites = kind == USER and name in self._choices.overwrite
@@ -189,14 +205,17 @@ class Reconciliation:
         for one in taken:
             self._report_item(kind, name, one, fresh.reasons)
             if one.item == "grants /" and len({side and side[0]["folder"] for side in (one.present, one.wanted)}) > 1:
-                self._found.remarks.append(f"a sync changes what is mounted at / for {name}, who then no longer sees "
-                                           "the files that are there now; import them again at the new place")
+                self._found.remarks.append(
+                    f"a sync changes what is mounted at / for {name}, who then no longer sees "
+                    "the files that are there now; import them again at the new place"
+                )
         parts: Fields = {}
         if self._choices.sync and not obstacle:
             base = merging.next_base(record.base, ours, wanted, taken)
             agrees = ours.get("enabled") == wanted.get("enabled") or any(one.item == "enabled" for one in taken)
-            record = replace(record, base=base, salt=fresh.salt or record.salt,
-                             reasons=fresh.reasons if agrees else record.reasons)
+            record = replace(
+                record, base=base, salt=fresh.salt or record.salt, reasons=fresh.reasons if agrees else record.reasons
+            )
             parts = self._setting(kind, name, present, merging.merged(ours, taken))
         if not obstacle and (parts or record != stored):
             self._write(kind, name, record, parts)
@@ -208,20 +227,25 @@ class Reconciliation:
     def _review(self, account: Account, found: list[Difference], *, is_enabled: bool) -> None:
         """Reports an existing user's remarks if the source has anything new, and the access that the user keeps."""
         if any(one.conflict != merging.IN_CLUSTER for one in found):
-            self._found.remarks += [line for line in account.remarks
-                                    if not (is_enabled and "imported as disabled" in line)]
+            self._found.remarks += [
+                line for line in account.remarks if not (is_enabled and "imported as disabled" in line)
+            ]
         for one in found if is_enabled else ():
             field, is_new = merging.field_of(one.item), one.conflict != merging.IN_CLUSTER
-            if {"enabled": one.wanted is False and (is_new or "disabled" in account.reasons),
-                    "expires": is_new and one.wanted and (not one.present or one.wanted < one.present),
-                    "keys": not one.wanted, "password_hash": is_new and one.present}.get(field):
+            if {
+                "enabled": one.wanted is False and (is_new or "disabled" in account.reasons),
+                "expires": is_new and one.wanted and (not one.present or one.wanted < one.present),
+                "keys": not one.wanted,
+                "password_hash": is_new and one.present,
+            }.get(field):
                 self._warn_of_access(account.name, field, one.conflict)
 
     def _warn_of_access(self, name: str, field: str, conflict: str) -> None:
         if conflict or not self._choices.sync:
             how, command = _ACCESS[field]
             step = {"": "add --sync", _PARTIAL: "if the file has all users, repeat with --sync --complete"}.get(
-                conflict, f"unless that is intended, run raftmft user {command}")
+                conflict, f"unless that is intended, run raftmft user {command}"
+            )
             self._still_admitted.setdefault((how, step), set()).add(name)
 
     def _missing_user(self, name: str, record: Record, is_doubted: bool) -> None:
@@ -245,8 +269,9 @@ class Reconciliation:
             record = replace(record, base=record.base | base_of({"enabled": False}), reasons=[REMOVED])
             self._write(USER, name, record, self._setting(USER, name, present, {"enabled": False}))
 
-    def _possible(self, kind: str, name: str, found: list[Difference],
-                  reasons: Collection[str] = ()) -> list[Difference]:
+    def _possible(
+        self, kind: str, name: str, found: list[Difference], reasons: Collection[str] = ()
+    ) -> list[Difference]:
         """Reports the conflicts among the differences, and returns the others."""
         taken = []
         for one in found:
@@ -286,25 +311,37 @@ class Reconciliation:
         self._report(kind, name, merging.field_of(one.item), one.change, text, one.conflict)
 
     def _report(self, kind: str, name: str, field: str, change: str, text: str, conflict: str) -> None:
-        self._done["differences"].append({
-            "kind": kind, "name": name, "field": field, "change": change, "detail": one_line(text),
-            "state": "kept" if conflict else "applied" if self._choices.sync and not self._dry_run else "pending",
-            "reason": one_line(conflict)})
+        self._done["differences"].append(
+            {
+                "kind": kind,
+                "name": name,
+                "field": field,
+                "change": change,
+                "detail": one_line(text),
+                "state": "kept" if conflict else "applied" if self._choices.sync and not self._dry_run else "pending",
+                "reason": one_line(conflict),
+            }
+        )
 
     def _remark_on_protocols(self, default: tuple[str, ...]) -> None:
         """Reports the protocols that the source allows, and a group or the option does not."""
         of_groups = {name: self._catalog.terms(GROUP, name).get("protocols") for name in self._found.groups}
         blocked: dict[tuple[str, str], list[str]] = {}
         for name, account in self._found.users.items():
-            lists = {f"the group {group}": parse_protocols(text)
-                     for group in account.fields.get("groups", ()) if (text := of_groups.get(group))}
+            lists = {
+                f"the group {group}": parse_protocols(text)
+                for group in account.fields.get("groups", ())
+                if (text := of_groups.get(group))
+            }
             if not (lists or account.fields.get("protocols") or self._catalog.terms(USER, name).get("protocols")):
                 lists = {"the option login.protocols": default}
             for holder, allowed in lists.items():
                 if lost := [one for one in account.protocols if not is_allowed(one, [allowed])]:
                     blocked.setdefault((holder, " and ".join(lost)), []).append(name)
-        self._found.remarks += [f"{holder} blocks {lost}, which the source allows for {some_of(names)}; change that "
-                                "setting if they need it" for (holder, lost), names in blocked.items()]
+        self._found.remarks += [
+            f"{holder} blocks {lost}, which the source allows for {some_of(names)}; change that setting if they need it"
+            for (holder, lost), names in blocked.items()
+        ]
 
     def _remark_on_others(self) -> None:
         """Reports the users that this import cannot keep in step with the source."""
@@ -314,22 +351,32 @@ class Reconciliation:
         is_first = not self._own(USER)
         likely = related or (others if self._choices.sync and is_first else set())
         if likely and (is_first or not self._choices.source):
-            warnings.append(f"the file is taken as the source {self._source}, so users and keys that were removed from "
-                            f"{some_of(likely)} can still log in; if it is a version of that source, repeat with "
-                            f"--sync --complete --source {shlex.quote(min(likely)) if len(likely) == 1 else 'NAME'}")
+            warnings.append(
+                f"the file is taken as the source {self._source}, so users and keys that were removed from "
+                f"{some_of(likely)} can still log in; if it is a version of that source, repeat with "
+                f"--sync --complete --source {shlex.quote(min(likely)) if len(likely) == 1 else 'NAME'}"
+            )
         elif others:
-            remarks.append(f"the file is taken as the source {self._source}; if it is a version of another one "
-                           f"({some_of(others)}), name that with --source")
+            remarks.append(
+                f"the file is taken as the source {self._source}; if it is a version of another one "
+                f"({some_of(others)}), name that with --source"
+            )
         unrecorded = set(self._catalog.names(USER)) - records.keys()
         if self._catalog.level < RELEASE_0_5:
             remarks.append(f"imports are recorded from feature level {RELEASE_0_5} on, which --sync needs")
         if listed := unrecorded & found.users.keys() - set(self._choices.overwrite):
             if self._choices.adopt:
-                remarks.append(f"--adopt records {counted(len(listed), 'existing user')} as imported from "
-                               f"{self._source}: {some_of(listed)}")
+                remarks.append(
+                    f"--adopt records {counted(len(listed), 'existing user')} as imported from "
+                    f"{self._source}: {some_of(listed)}"
+                )
             else:
-                remarks.append(f"there is {NO_RECORD} of {some_of(listed)}, so --sync leaves them unchanged; if they "
-                               "came from this source, import it once with --adopt")
+                remarks.append(
+                    f"there is {NO_RECORD} of {some_of(listed)}, so --sync leaves them unchanged; if they "
+                    "came from this source, import it once with --adopt"
+                )
             if rest := unrecorded - found.users.keys():
-                warnings.append(f"the file lacks {counted(len(rest), 'user')} with {NO_RECORD} ({some_of(rest)}); "
-                                "disable those that were removed from the source")
+                warnings.append(
+                    f"the file lacks {counted(len(rest), 'user')} with {NO_RECORD} ({some_of(rest)}); "
+                    "disable those that were removed from the source"
+                )

@@ -28,11 +28,17 @@ class Sections:
         self._unknown = unknown_fields(dump, schema.DUMP)
         entries = shaped(dump["ip_lists"], [schema.IP_LIST_ENTRY], "ip_lists")
         self._has_ip_lists = any(map(_restricts_ssh, entries))
-        self._banned = {name for name, (bit, _) in _OTHER_PROTOCOLS.items()
-                        if any(entry["mode"] != ALLOW_MODE and entry["protocols"] & bit for entry in entries)}
+        self._banned = {
+            name
+            for name, (bit, _) in _OTHER_PROTOCOLS.items()
+            if any(entry["mode"] != ALLOW_MODE and entry["protocols"] & bit for entry in entries)
+        }
         self._roles = {role["name"]: role for role in shaped(dump["roles"], [schema.ROLE], "roles")}
-        self._rules = [(rule, reason) for rule in shaped(dump["event_rules"], [schema.EVENT_RULE], "event_rules")
-                       if (reason := _why_restrictive(rule))]
+        self._rules = [
+            (rule, reason)
+            for rule in shaped(dump["event_rules"], [schema.EVENT_RULE], "event_rules")
+            if (reason := _why_restrictive(rule))
+        ]
 
     def restrict(self, user: EffectiveUser) -> None:
         """Adds the restrictions that apply to this user."""
@@ -46,13 +52,17 @@ class Sections:
         groups = [self._groups[one["name"]] for one in user.fields["groups"] if one["name"] in self._groups]
         folders = [self._folders.get(mount["name"], mount) for mount in user.mounts.values()]
         if any(self._tenant(thing) != self._tenant(user.fields) for thing in groups + folders):
-            user.restrictions["resource_isolation"] = "it could not log in, because it has a group or folder of " \
-                                                      "another role"
+            user.restrictions["resource_isolation"] = (
+                "it could not log in, because it has a group or folder of another role"
+            )
 
     def restricted_protocols(self, user: EffectiveUser) -> set[str]:
         """Returns which of FTP and HTTP an IP list or an event rule may have restricted for this user."""
-        return self._banned | {name for name, (_, names) in _OTHER_PROTOCOLS.items()
-                               if any(_may_apply(rule, user, names) for rule, _ in self._rules)}
+        return self._banned | {
+            name
+            for name, (_, names) in _OTHER_PROTOCOLS.items()
+            if any(_may_apply(rule, user, names) for rule, _ in self._rules)
+        }
 
     def _tenant(self, thing: Fields) -> str:
         """Returns the role of a user, group or folder if that role isolates its resources, and otherwise ""."""
@@ -88,13 +98,18 @@ def _may_apply(rule: Fields, user: EffectiveUser, protocols: set[str] = _SSH_PRO
     options = rule["conditions"]["options"]
     if options["protocols"] and not protocols & set(options["protocols"]):
         return False
-    return (_may_match(options["names"], [user.fields["username"]])
-            and _may_match(options["role_names"], [user.fields["role"]])
-            and _may_match(options["group_names"], [group["name"] for group in user.fields["groups"]]))
+    return (
+        _may_match(options["names"], [user.fields["username"]])
+        and _may_match(options["role_names"], [user.fields["role"]])
+        and _may_match(options["group_names"], [group["name"] for group in user.fields["groups"]])
+    )
 
 
 def _may_match(conditions: list[Fields], names: list[str]) -> bool:
     """Only plain patterns with * and ? are evaluated. Any other condition is assumed to match."""
     return not conditions or any(
-        condition["inverse_match"] or re.search(r"[\[{\\]", condition["pattern"])
-        or any(fnmatchcase(name, condition["pattern"]) for name in names) for condition in conditions)
+        condition["inverse_match"]
+        or re.search(r"[\[{\\]", condition["pattern"])
+        or any(fnmatchcase(name, condition["pattern"]) for name in names)
+        for condition in conditions
+    )

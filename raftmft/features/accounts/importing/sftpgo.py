@@ -29,14 +29,27 @@ KIB = 1024
 ALLOWED_IP_FIRST_VERSION = 14
 """Dumps of an earlier version may come from a server that checked denied_ip before allowed_ip."""
 _PROTOCOLS = {"SSH": SFTP, "HTTP": HTTPS, "FTP": FTPS}
-_FIELDS = ("note email enabled read_only expires password_hash must_change_password keys groups quota_bytes max_files "
-           "max_sessions max_upload_bytes upload_rate download_rate names networks hours protocols grants "
-           "start_directory").split()
+_FIELDS = (
+    "note email enabled read_only expires password_hash must_change_password keys groups quota_bytes max_files "
+    "max_sessions max_upload_bytes upload_rate download_rate names networks hours protocols grants "
+    "start_directory"
+).split()
 _KNOWN_PROTOCOLS = {"SSH", "FTP", "DAV", "HTTP"}
 _KNOWN_VALUES = {
-    "denied_protocols": _KNOWN_PROTOCOLS, "two_factor_protocols": _KNOWN_PROTOCOLS, "2fa_protocols": _KNOWN_PROTOCOLS,
-    "denied_login_methods": {"publickey", "password", "password-over-SSH", "keyboard-interactive", "publickey+password",
-                             "publickey+keyboard-interactive", "TLSCertificate", "TLSCertificate+password"}}
+    "denied_protocols": _KNOWN_PROTOCOLS,
+    "two_factor_protocols": _KNOWN_PROTOCOLS,
+    "2fa_protocols": _KNOWN_PROTOCOLS,
+    "denied_login_methods": {
+        "publickey",
+        "password",
+        "password-over-SSH",
+        "keyboard-interactive",
+        "publickey+password",
+        "publickey+keyboard-interactive",
+        "TLSCertificate",
+        "TLSCertificate+password",
+    },
+}
 _DAYS = dict(enumerate(("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")))
 _NOT_READ = ("admins", "api_keys", "shares", "event_rules", "roles")
 _HASHED = re.compile(r"\$[0-9a-z-]+\$|\{[A-Z0-9]+\}|\[\*\*redacted")
@@ -58,8 +71,9 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
     with found.at(file):
         sections = Sections(whole, groups, folders)
     found.check()
-    found.groups.update({new_name("group", name): {"note": note_of(group["description"])}
-                         for name, group in groups.items()})
+    found.groups.update(
+        {new_name("group", name): {"note": note_of(group["description"])} for name, group in groups.items()}
+    )
     users = {}
     for where, given in each("user"):
         with found.at(where):
@@ -82,10 +96,14 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
     mounts.finish()
     if left := [key for key in _NOT_READ if whole.get(key)]:
         found.remarks.append(f"{file}: its {', '.join(left)} are not imported")
-    if any("upload" in words and "*" not in words and not {"create_symlinks", "copy"} <= set(words)
-           for user in users.values() for words in user.permissions.values()):
-        found.remarks.append("create_symlinks and copy are not separate rights here: links and copies follow the read "
-                             "and write rights")
+    if any(
+        "upload" in words and "*" not in words and not {"create_symlinks", "copy"} <= set(words)
+        for user in users.values()
+        for words in user.permissions.values()
+    ):
+        found.remarks.append(
+            "create_symlinks and copy are not separate rights here: links and copies follow the read and write rights"
+        )
 
 
 def _named(found: Findings, kind: str, things: Iterator[tuple[str, Fields]], shape: Fields) -> dict[str, Fields]:
@@ -102,10 +120,13 @@ def _named(found: Findings, kind: str, things: Iterator[tuple[str, Fields]], sha
 def _account(account: Account, user: Fields) -> None:
     filters = user["filters"]
     account.fields.update(
-        note=note_of(user["description"]), max_sessions=user["max_sessions"],
+        note=note_of(user["description"]),
+        max_sessions=user["max_sessions"],
         groups=[new_name("group", member["name"]) for member in user["groups"]],
-        upload_rate=user["upload_bandwidth"] * KIB, download_rate=user["download_bandwidth"] * KIB,
-        max_upload_bytes=filters["max_upload_file_size"])
+        upload_rate=user["upload_bandwidth"] * KIB,
+        download_rate=user["download_bandwidth"] * KIB,
+        max_upload_bytes=filters["max_upload_file_size"],
+    )
     account.take_address(user["email"])
     if user["expiration_date"] > 0:
         account.fields["expires"] = expiry_of(user["expiration_date"] // 1000)
@@ -117,8 +138,10 @@ def _account(account: Account, user: Fields) -> None:
         if unknown := sorted(set(filters[key]) - known):
             account.hold(key, f"{key} has the unknown value {clipped(unknown[0], 64)}")
     if filters["user_type"] or filters["external_auth_cache_time"]:
-        account.remark("an external service may have checked its logins; here only the imported password and keys are "
-                       "checked: see raftmft directory")
+        account.remark(
+            "an external service may have checked its logins; here only the imported password and keys are "
+            "checked: see raftmft directory"
+        )
 
 
 def _protocols(account: Account, filters: Fields, restricted: set[str]) -> None:
@@ -164,8 +187,9 @@ def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
         elif password:
             account.password = password
         elif user["has_password"]:
-            account.remark("imported without a password: the file has no hash; export it with dumpdata to include "
-                           "hashes")
+            account.remark(
+                "imported without a password: the file has no hash; export it with dumpdata to include hashes"
+            )
 
 
 def _ageing(account: Account, user: Fields, now_s: float) -> None:
@@ -173,15 +197,17 @@ def _ageing(account: Account, user: Fields, now_s: float) -> None:
         return
     days = user["filters"]["password_expiration"]
     account.fields["must_change_password"] = user["filters"]["require_password_change"] or (
-        days > 0 and user["last_password_change"] / 1000 + days * DAY_S < now_s)
+        days > 0 and user["last_password_change"] / 1000 + days * DAY_S < now_s
+    )
     if days > 0:
         account.hold("password-ageing", f"the password had to be changed every {days} days")
 
 
 def _networks(account: Account, filters: Fields, version: int) -> None:
     try:
-        allowed, denied = ([ipaddress.ip_network(text, strict=False) for text in filters[key]]
-                           for key in ("allowed_ip", "denied_ip"))
+        allowed, denied = (
+            [ipaddress.ip_network(text, strict=False) for text in filters[key]] for key in ("allowed_ip", "denied_ip")
+        )
     except ValueError:
         raise ValueError("allowed_ip and denied_ip must be networks like 192.0.2.0/24") from None
     overlap = any(one.overlaps(other) for one in allowed for other in denied)

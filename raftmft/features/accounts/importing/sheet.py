@@ -37,8 +37,9 @@ _FOOTER = re.compile(r"(grand |sub)?totals?|summe?|sum|gesamt|\W+|\S+\s.*", re.I
 _SECOND_KEY = re.compile(r"(ssh|ecdsa)-\S+\s+AAAA.*(ssh|ecdsa)-\S+\s+AAAA")
 
 
-def read_sheet(found: Findings, file: str, text: str, *, with_passwords: bool = True,
-               naming: tuple[str, ...] = NAMING) -> None:
+def read_sheet(
+    found: Findings, file: str, text: str, *, with_passwords: bool = True, naming: tuple[str, ...] = NAMING
+) -> None:
     """Reads the text of a CSV file. The first of the fields in `naming` that it has contains the login names."""
     found.is_table = True
     lines = io.StringIO(text.rstrip("\x1a")).readlines()
@@ -66,8 +67,10 @@ def _header(file: str, lines: list[str], naming: tuple[str, ...]) -> tuple[int, 
             if known > most and known >= min(2, len(fields)) and set(fields) & set(naming):
                 best, most = (first, delimiter), known
     if best is None:
-        raise ConfigError(f"{file} is not a passwd file or an SFTPGo dump, and has no CSV header; begin it with a line "
-                          "such as user,password,key")
+        raise ConfigError(
+            f"{file} is not a passwd file or an SFTPGo dump, and has no CSV header; begin it with a line "
+            "such as user,password,key"
+        )
     return best
 
 
@@ -75,15 +78,21 @@ def _rows(file: str, lines: list[str], first: int, delimiter: str) -> Iterator[t
     """Yields the non-empty rows, each with the place where it begins."""
     # A space after a delimiter may be part of a password, unless the header has such spaces too.
     is_padded = f"{delimiter} " in lines[first] or f" {delimiter}" in lines[first]
-    reader = csv.reader((re.sub(r'(?<=") +$', "", line) for line in lines[first:]), delimiter=delimiter, strict=True,
-                        skipinitialspace=is_padded)
+    reader = csv.reader(
+        (re.sub(r'(?<=") +$', "", line) for line in lines[first:]),
+        delimiter=delimiter,
+        strict=True,
+        skipinitialspace=is_padded,
+    )
     while True:
         where = f"{file}, line {first + reader.line_num + 1}"
         try:
             cells = next(reader, None)
         except csv.Error:
-            raise ConfigError(f'{where}: a cell that begins with " does not end with one, or is too long; inside it, '
-                              'write each " twice') from None
+            raise ConfigError(
+                f'{where}: a cell that begins with " does not end with one, or is too long; inside it, '
+                'write each " twice'
+            ) from None
         if cells is None:
             return
         if any(cell.strip() for cell in cells):
@@ -93,16 +102,24 @@ def _rows(file: str, lines: list[str], first: int, delimiter: str) -> Iterator[t
 def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool, naming: tuple[str, ...]) -> list[Column]:
     """Returns the columns, of which at most one is "user". A column to be skipped gets the field "number"."""
     columns = [column_of(title) for title in titles]
-    columns = [replace(column, field="number") if column.title.casefold() in ignored or (
-        "password" in column.field and not with_passwords) else column for column in columns]
+    columns = [
+        replace(column, field="number")
+        if column.title.casefold() in ignored or ("password" in column.field and not with_passwords)
+        else column
+        for column in columns
+    ]
     if unknown := [column.title for column in columns if column.title and not column.field]:
-        raise ValueError("an unknown column could be a restriction; rename it (docs/accounts/import.md), or give "
-                         + " ".join(f"--ignore {shlex.quote(title)}" for title in unknown))
+        raise ValueError(
+            "an unknown column could be a restriction; rename it (docs/accounts/import.md), or give "
+            + " ".join(f"--ignore {shlex.quote(title)}" for title in unknown)
+        )
     fields = ["enabled" if column.field == "disabled" else column.field for column in columns]
     for at, field in enumerate(fields):
         if field and field not in REPEATABLE and field in fields[:at]:
-            raise ValueError(f"the columns '{columns[fields.index(field)].title}' and '{columns[at].title}' have the "
-                             "same meaning; remove one")
+            raise ValueError(
+                f"the columns '{columns[fields.index(field)].title}' and '{columns[at].title}' have the "
+                "same meaning; remove one"
+            )
     present = [field for field in naming if field in fields]
     if not present or present[:2] == ["name", "user_id"]:
         raise ValueError("it is unclear which column contains the login names; give it the title 'user'")
@@ -127,8 +144,10 @@ def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -
     can_log_in = any(cell.strip() for column, cell in row if column.field in ("password", "password_hash", "keys"))
     if not name or _SPOILED.fullmatch(name) or (_FOOTER.fullmatch(name) and not can_log_in):
         if " " in name and "@" in named.get("email", ""):
-            raise ValueError("this does not look like a user name; if the column has the names of people or companies, "
-                             "give it the title 'display name'")
+            raise ValueError(
+                "this does not look like a user name; if the column has the names of people or companies, "
+                "give it the title 'display name'"
+            )
         raise ValueError("this does not look like a user; give it a name and a password or key, or remove the line")
     with found.user(name, where) as account:
         for column, cell in row:
@@ -139,14 +158,17 @@ def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -
             account.protocols = PROTOCOLS if allowed == ALL else parse_protocols(allowed)
         if account.password and "password_hash" in account.fields:
             raise ValueError("there is a password and a hash; keep one of them")
-        if missing := [column.title for column in columns[len(cells):] if column.title]:
+        if missing := [column.title for column in columns[len(cells) :] if column.title]:
             account.remark(f"the line ends before the column '{missing[0]}'; the remaining cells are treated as empty")
 
 
 def _display_name(account: Account, row: list[tuple[Column, str]]) -> None:
     """Takes a full name, or else joins the first and the last name. Names that are left over become a note."""
-    cells = [(column.field, cell) for column, cell in row
-             if column.field in NAME_PARTS and cell.strip().casefold() not in _NOTHING]
+    cells = [
+        (column.field, cell)
+        for column, cell in row
+        if column.field in NAME_PARTS and cell.strip().casefold() not in _NOTHING
+    ]
     first = dict(reversed(cells))
     if "display_name" in first:
         used = ["display_name"]
@@ -189,11 +211,14 @@ def _plain(password: str) -> str:
     if _SPOILED.fullmatch(password):
         raise ValueError("the spreadsheet has replaced the password; format the column as text, and type it again")
     if password.casefold() in _NO_PASSWORD:
-        raise ValueError("this looks like a remark, but would become the password; leave the cell empty for no "
-                         "password")
+        raise ValueError(
+            "this looks like a remark, but would become the password; leave the cell empty for no password"
+        )
     if password != password.strip() or re.search("[\x00-\x1f\x7f\ufffd]", password):
-        raise ValueError("the password begins or ends with a space, or has a character that cannot be typed; remove "
-                         "it, or set this password with raftmft user set")
+        raise ValueError(
+            "the password begins or ends with a space, or has a character that cannot be typed; remove "
+            "it, or set this password with raftmft user set"
+        )
     return password
 
 

@@ -38,8 +38,10 @@ def report_similar(found: Findings, kind: str, names: Iterable[str], existing: s
         similar = spellings.setdefault(_folded(name), [])
         if name not in similar:
             if similar:
-                found.remarks.append(f"the {kind} {name} differs only by case from {similar[0]}, and is a separate "
-                                     f"{kind}; if they are the same, correct the spelling in the file")
+                found.remarks.append(
+                    f"the {kind} {name} differs only by case from {similar[0]}, and is a separate "
+                    f"{kind}; if they are the same, correct the spelling in the file"
+                )
             similar.append(name)
 
 

@@ -34,28 +34,51 @@ from raftmft.text.display import clipped
 DIRECTORY_LIMIT_S = 5.0
 DEFAULT_REFUSALS, MAX_REFUSALS = 200, 1000
 BAN = {"network": str, "until": (str, None), "automatic": bool, "has_logged_in": bool, "fix": FIX}
-CHECK = {"user": str, "address": (str, None), **VERDICTS, "refusals": [REFUSAL], "refusals_recorded": bool,
-         "bans": [BAN]}
+CHECK = {
+    "user": str,
+    "address": (str, None),
+    **VERDICTS,
+    "refusals": [REFUSAL],
+    "refusals_recorded": bool,
+    "bans": [BAN],
+}
 
 
 class LoginCheckApi:
     """The operations behind `raftmft user show` and `user refusals`. `is_served` says whether a protocol has a port."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, directories: Directories,
-                 is_served: Callable[[str], Awaitable[bool]]) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, directories: Directories, is_served: Callable[[str], Awaitable[bool]]
+    ) -> None:
         self._machine, self._epoch, self._directories, self._is_served = machine, epoch, directories, is_served
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         address = Field("address", "text", "the client's IP address; default: unknown", most=64)
         return [
-            Operation("GET", f"{V1}/users/{{name}}/login-check", "Check whether each protocol admits a user",
-                      self._check, CHECK, where=(Field("name", "text", "the user's name"),), query=(address,),
-                      managers=True),
-            Operation("GET", f"{V1}/refused-logins", "List the users' recent refused logins, the latest first",
-                      self._refusals, {"refusals": [REFUSAL], "more": bool}, managers=True,
-                      query=(Field("user", "text", "only those of this user"),
-                             limit_field("entries", DEFAULT_REFUSALS, MAX_REFUSALS)))]
+            Operation(
+                "GET",
+                f"{V1}/users/{{name}}/login-check",
+                "Check whether each protocol admits a user",
+                self._check,
+                CHECK,
+                where=(Field("name", "text", "the user's name"),),
+                query=(address,),
+                managers=True,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/refused-logins",
+                "List the users' recent refused logins, the latest first",
+                self._refusals,
+                {"refusals": [REFUSAL], "more": bool},
+                managers=True,
+                query=(
+                    Field("user", "text", "only those of this user"),
+                    limit_field("entries", DEFAULT_REFUSALS, MAX_REFUSALS),
+                ),
+            ),
+        ]
 
     async def _check(self, call: Call) -> Any:
         address, machine = _host(call.query.get("address", "")), self._machine
@@ -65,9 +88,14 @@ class LoginCheckApi:
         entry = await self._entry(name)
         user = self._user(call, name)  # it may have changed during the waits
         refusals = machine.sessions.refusals.of_user(name)
-        return {"user": name, "address": address or None, **check(machine, user, now_ms(), address, closed, entry),
-                "refusals": self._described(call, refusals), "bans": self._bans(user, refusals),
-                "refusals_recorded": machine.sessions.refusals.is_recorded}
+        return {
+            "user": name,
+            "address": address or None,
+            **check(machine, user, now_ms(), address, closed, entry),
+            "refusals": self._described(call, refusals),
+            "bans": self._bans(user, refusals),
+            "refusals_recorded": machine.sessions.refusals.is_recorded,
+        }
 
     async def _refusals(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -112,13 +140,25 @@ class LoginCheckApi:
 
     def _bans(self, user: UserRow, refusals: list[RefusalRow]) -> list[dict[str, Any]]:
         """A ban's own reason is omitted, because it may name other users."""
-        hosts = [*((row.address, False) for row in refusals),
-                 *((host, True) for host in login_addresses(self._machine, user))]
-        bans = {ban: has_logged_in for host, has_logged_in in hosts
-                if (ban := self._machine.bans.match(parse_host(host), now_ms()))}
-        return [{"network": ban.network, "until": iso_or_none(ban.until_ms), "automatic": ban.actor == AUTOMATIC_ACTOR,
-                 "has_logged_in": has_logged_in, "fix": described_fix(ban_fix(ban))}
-                for ban, has_logged_in in bans.items()]
+        hosts = [
+            *((row.address, False) for row in refusals),
+            *((host, True) for host in login_addresses(self._machine, user)),
+        ]
+        bans = {
+            ban: has_logged_in
+            for host, has_logged_in in hosts
+            if (ban := self._machine.bans.match(parse_host(host), now_ms()))
+        }
+        return [
+            {
+                "network": ban.network,
+                "until": iso_or_none(ban.until_ms),
+                "automatic": ban.actor == AUTOMATIC_ACTOR,
+                "has_logged_in": has_logged_in,
+                "fix": described_fix(ban_fix(ban)),
+            }
+            for ban, has_logged_in in bans.items()
+        ]
 
 
 def _host(text: str) -> str:

@@ -17,8 +17,16 @@ from raftmft.core.protocols import NOT_ALLOWED
 from raftmft.node.auth.failed_logins import MALFORMED_CODE, NO_SECOND_FACTOR, WRONG_SECRET
 from raftmft.text.wording import reworded
 
-REFUSAL = {"user": str, "protocol": str, "address": str, "name_sent": (str, None), "cause": str, "count": int,
-           "first": str, "last": str}
+REFUSAL = {
+    "user": str,
+    "protocol": str,
+    "address": str,
+    "name_sent": (str, None),
+    "cause": str,
+    "count": int,
+    "first": str,
+    "last": str,
+}
 _NAMES_ANOTHER_USER = "the identity is bound to the user "
 _CAUSES = {
     refusals.NO_PASSWORD: "the client sent a password, but the user had none",
@@ -42,7 +50,7 @@ _CAUSES = {
     MALFORMED_CODE: "the client sent no one-time code",
     NOT_REUSED: "a transfer was refused, because it did not reuse the TLS session of its login",
     NO_LONGER_REUSED: "a transfer through a gateway was refused, because it did not reuse the TLS session as earlier "
-                      "ones did",
+    "ones did",
     ftp_logins.NO_TLS: "the client used FTP without TLS",
     f"{WRONG_SECRET}api-key": "wrong or revoked API key",
 }
@@ -55,6 +63,13 @@ def described_refusal(row: refusals.RefusalRow, *, is_for_manager: bool) -> dict
         cause += f"; if the client cannot, run: raftmft user set {shlex.quote(row.user)} --ftp-session-reuse-exempt"
     if is_for_manager and _NAMES_ANOTHER_USER in row.reason:
         cause = "single sign-on: the identity is bound to another user"
-    return {"user": row.user, "protocol": row.protocol, "address": row.address.strip("[]"),
-            "name_sent": row.typed or None, "cause": cause, "count": row.times,
-            "first": iso(min(row.first_ms, row.last_ms)), "last": iso(row.last_ms)}
+    return {
+        "user": row.user,
+        "protocol": row.protocol,
+        "address": row.address.strip("[]"),
+        "name_sent": row.typed or None,
+        "cause": cause,
+        "count": row.times,
+        "first": iso(min(row.first_ms, row.last_ms)),
+        "last": iso(row.last_ms),
+    }

@@ -37,10 +37,16 @@ def of_credentials(machine: Machine, user: UserRow, address: str, now_ms: int, e
     yield from _api_keys(machine, user.name, now_ms)
     yield from _second_factor(machine, user, now_ms)
     yield from _client_certificate(machine, user.name)
-    yield Reason("certificate", DEPENDS, (r.SFTP_CERTIFICATE,), "An SSH certificate works if a trusted user CA has "
-                 f"issued it for the principal {user.name}.", is_absence=True)
-    yield Reason("single-sign-on", DEPENDS, (r.WEB_SSO,), "Single sign-on depends on the identity provider.",
-                 is_absence=True)
+    yield Reason(
+        "certificate",
+        DEPENDS,
+        (r.SFTP_CERTIFICATE,),
+        f"An SSH certificate works if a trusted user CA has issued it for the principal {user.name}.",
+        is_absence=True,
+    )
+    yield Reason(
+        "single-sign-on", DEPENDS, (r.WEB_SSO,), "Single sign-on depends on the identity provider.", is_absence=True
+    )
 
 
 def of_client_usage(machine: Machine, user: str, now_ms: int) -> Iterator[Reason]:
@@ -50,45 +56,71 @@ def of_client_usage(machine: Machine, user: str, now_ms: int) -> Iterator[Reason
         return
     now = f"{iso(now_ms)[:19]}Z"
     if "" < (last := max((parts_of_id(one)[1] for one in ids_of(profile.own)), default="")) <= now:
-        yield Reason("client-certificate-expired", DEPENDS, methods,
-                     f"The accepted client certificate expired at {last}.", Fix(words, user, "FILE", OPERATOR))
-    refused = {row.reason.removeprefix(NO_USAGE).partition(" ")[0]: row.address
-               for row in machine.sessions.refusals.of_user(user) if row.reason.startswith(NO_USAGE)}
+        yield Reason(
+            "client-certificate-expired",
+            DEPENDS,
+            methods,
+            f"The accepted client certificate expired at {last}.",
+            Fix(words, user, "FILE", OPERATOR),
+        )
+    refused = {
+        row.reason.removeprefix(NO_USAGE).partition(" ")[0]: row.address
+        for row in machine.sessions.refusals.of_user(user)
+        if row.reason.startswith(NO_USAGE)
+    }
     for certificate, address in refused.items():
         fingerprint, expires = parts_of_id(certificate)
         if expires <= now or is_accepted(profile.own, certificate):
             continue
         if certificate in ids_of(profile.own):
-            yield Reason("client-certificate-revoked", DEPENDS, methods, f"The client certificate {fingerprint} from "
-                         f"{address} is revoked, because the account does not list its fingerprint.")
+            yield Reason(
+                "client-certificate-revoked",
+                DEPENDS,
+                methods,
+                f"The client certificate {fingerprint} from "
+                f"{address} is revoked, because the account does not list its fingerprint.",
+            )
         else:
-            yield Reason("client-certificate-usage", DEPENDS, methods,
-                         f"The client certificate {fingerprint} from {address} was refused, because it or its issuer "
-                         "lacks the clientAuth usage. Before you accept it, confirm with the partner that it is "
-                         "theirs, and not revoked.",
-                         Fix(words, user, certificate, OPERATOR, "client_cert", certificate))
+            yield Reason(
+                "client-certificate-usage",
+                DEPENDS,
+                methods,
+                f"The client certificate {fingerprint} from {address} was refused, because it or its issuer "
+                "lacks the clientAuth usage. Before you accept it, confirm with the partner that it is "
+                "theirs, and not revoked.",
+                Fix(words, user, certificate, OPERATOR, "client_cert", certificate),
+            )
 
 
 def has_sftp_credential(machine: Machine, user: UserRow, now_ms: int) -> bool:
     """Returns True if `of_credentials` leaves a local user a password or key for SFTP, at a part of its cost."""
     keys = () if user.password_hash else _keys(machine, machine.users.keys(user.name), None, "", now_ms)
     return not machine.profiles.of(user.name).own.get("directory") and all(
-        reason.verdict != REFUSED for reason in (*keys, *_second_factor(machine, user, now_ms)))
+        reason.verdict != REFUSED for reason in (*keys, *_second_factor(machine, user, now_ms))
+    )
 
 
-def _directory(machine: Machine, user: str, directory: str, entry: Entry | None, address: str,
-               now_ms: int) -> Iterator[Reason]:
+def _directory(
+    machine: Machine, user: str, directory: str, entry: Entry | None, address: str, now_ms: int
+) -> Iterator[Reason]:
     test, called = Fix("directory test", directory, role=ADMIN), f"The LDAP directory {directory}"
     if not machine.catalog.has(DIRECTORY, directory):
-        yield Reason("directory-removed", REFUSED, ALL, f"{called} was removed.",
-                     Fix("directory add", directory, "OPTIONS", ADMIN))
+        yield Reason(
+            "directory-removed",
+            REFUSED,
+            ALL,
+            f"{called} was removed.",
+            Fix("directory add", directory, "OPTIONS", ADMIN),
+        )
     elif entry is None:
         yield Reason("directory-unavailable", DEPENDS, ALL, f"{called} did not answer, and logins depend on it.", test)
     elif entry.problem:
         yield Reason("directory-refuses", REFUSED, ALL, f"{called} refuses the user: {entry.problem}.", test)
     else:  # a login replaces the account's keys with those of the entry
-        keys = [KeyRow(fingerprint, line, 0, limits.sources, limits.expires_ms)
-                for line, fingerprint, limits in map(parse_key_line, entry.keys)]
+        keys = [
+            KeyRow(fingerprint, line, 0, limits.sources, limits.expires_ms)
+            for line, fingerprint, limits in map(parse_key_line, entry.keys)
+        ]
         yield from _keys(machine, keys, None, address, now_ms)
         yield Reason("directory", DEPENDS, r.PASSWORDS, f"{called} knows the user, and decides on the password.")
 
@@ -99,13 +131,24 @@ def _keys(machine: Machine, keys: Sequence[KeyRow], fix: Fix | None, address: st
     found, algorithms = [], machine.options.get(ALGORITHMS_KEY)
     for key in keys:
         if not allows_user_key(algorithms, key.line):
-            found.append(("key-type", REFUSED, f"{key.fingerprint} is an Ed25519 key, but {ALGORITHMS_KEY} "
-                                               f"{algorithms} allows only ECDSA and RSA keys"))
+            found.append(
+                (
+                    "key-type",
+                    REFUSED,
+                    f"{key.fingerprint} is an Ed25519 key, but {ALGORITHMS_KEY} "
+                    f"{algorithms} allows only ECDSA and RSA keys",
+                )
+            )
         elif restriction_problem((), key.expires_ms, None, now_ms) == EXPIRED_KEY:
             found.append(("key-expired", REFUSED, f"{key.fingerprint} expired at {iso(key.expires_ms)[:19]}Z"))
         elif restriction_problem(key.sources, 0, parse_host(address), now_ms) if address else key.sources:
-            found.append(("key-network", REFUSED if address else DEPENDS,
-                          f"{key.fingerprint} is accepted only from {','.join(key.sources)}"))
+            found.append(
+                (
+                    "key-network",
+                    REFUSED if address else DEPENDS,
+                    f"{key.fingerprint} is accepted only from {','.join(key.sources)}",
+                )
+            )
     verdict = ADMITTED if len(found) < len(keys) else r.best(verdict for _, verdict, _ in found)
     for code, _, text in found:
         yield Reason(code, verdict, (r.SFTP_KEY,), f"The SSH key {text}.", fix)
@@ -117,19 +160,36 @@ def _password(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Reason]:
         if must_change_password(machine.profiles.of(name).own):
             fix = Fix("user set", name, "--may-keep-password", field=MUST_CHANGE, value=True)
             for verdict, method, how in (
-                    (REFUSED, r.FTPS_PASSWORD, ", which FTPS cannot do"),
-                    (DEPENDS, r.SFTP_PASSWORD, ", which needs an interactive client"),
-                    (ADMITTED, r.WEB_PASSWORD, ". The web client asks for a new one")):
+                (REFUSED, r.FTPS_PASSWORD, ", which FTPS cannot do"),
+                (DEPENDS, r.SFTP_PASSWORD, ", which needs an interactive client"),
+                (ADMITTED, r.WEB_PASSWORD, ". The web client asks for a new one"),
+            ):
                 yield Reason("must-change-password", verdict, (method,), f"The password must be changed{how}.", fix)
     elif any(token.kind == INVITATION for token in tokens.of_user(user.uid, now_ms)):
-        yield Reason("invitation-pending", REFUSED, r.PASSWORDS, "The user has not accepted the invitation yet.",
-                     Fix("user invite", name))
+        yield Reason(
+            "invitation-pending",
+            REFUSED,
+            r.PASSWORDS,
+            "The user has not accepted the invitation yet.",
+            Fix("user invite", name),
+        )
     elif tokens.is_invited(user):
-        yield Reason("invitation-expired", REFUSED, r.PASSWORDS, "The invitation expired before it was accepted.",
-                     Fix("user invite", name))
+        yield Reason(
+            "invitation-expired",
+            REFUSED,
+            r.PASSWORDS,
+            "The invitation expired before it was accepted.",
+            Fix("user invite", name),
+        )
     else:
-        yield Reason("no-password", REFUSED, r.PASSWORDS, "The user has no password.",
-                     Fix("user set", name, "--password-stdin", field="password"), is_absence=True)
+        yield Reason(
+            "no-password",
+            REFUSED,
+            r.PASSWORDS,
+            "The user has no password.",
+            Fix("user set", name, "--password-stdin", field="password"),
+            is_absence=True,
+        )
 
 
 def _api_keys(machine: Machine, user: str, now_ms: int) -> Iterator[Reason]:
@@ -138,31 +198,58 @@ def _api_keys(machine: Machine, user: str, now_ms: int) -> Iterator[Reason]:
         yield Reason("no-api-key", REFUSED, (r.API_KEY,), "The user has no API key.", fix, is_absence=True)
     expired = [key for key in keys if key.is_expired(now_ms)]
     for key in expired:
-        yield Reason("api-key-expired", REFUSED if expired == keys else ADMITTED, (r.API_KEY,),
-                     f"The API key '{key.name}' expired at {iso(key.expires_ms)[:19]}Z.", fix)
+        yield Reason(
+            "api-key-expired",
+            REFUSED if expired == keys else ADMITTED,
+            (r.API_KEY,),
+            f"The API key '{key.name}' expired at {iso(key.expires_ms)[:19]}Z.",
+            fix,
+        )
 
 
 def _second_factor(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Reason]:
     name = user.name
     if machine.totp.is_outstanding(name):
-        yield Reason("must-enroll", REFUSED, r.SSH_AND_FTP, f"The {machine.totp.requirement(name)} requires a second "
-                     "factor, and the user has not set one up.", Fix("user totp enable", name))
+        yield Reason(
+            "must-enroll",
+            REFUSED,
+            r.SSH_AND_FTP,
+            f"The {machine.totp.requirement(name)} requires a second factor, and the user has not set one up.",
+            Fix("user totp enable", name),
+        )
         if machine.settings.level >= RELEASE_0_5:
-            yield Reason("may-be-exempted", ADMITTED, r.SSH_AND_FTP, "If the account is for an unattended program, it "
-                         "needs an exemption from the second factor instead.",
-                         Fix("user set", name, "--totp-exempt", OPERATOR, TOTP_EXEMPT, False))
+            yield Reason(
+                "may-be-exempted",
+                ADMITTED,
+                r.SSH_AND_FTP,
+                "If the account is for an unattended program, it needs an exemption from the second factor instead.",
+                Fix("user set", name, "--totp-exempt", OPERATOR, TOTP_EXEMPT, False),
+            )
         yield Reason("must-enroll", ADMITTED, r.WEB, "The web client asks the user to set up a second factor.")
     elif machine.totp.get(name) is None:
         return
     elif machine.totp.next_attempt(user.uid, user.credential, now_ms) is None:
-        yield Reason("codes-locked", REFUSED, (*r.SSH_AND_FTP, *r.WEB), "There were too many wrong one-time codes. The "
-                     "user gets another attempt within an hour, or with a new password or key.",
-                     Fix("user set", name, "--password-stdin", field="password"))
+        yield Reason(
+            "codes-locked",
+            REFUSED,
+            (*r.SSH_AND_FTP, *r.WEB),
+            "There were too many wrong one-time codes. The "
+            "user gets another attempt within an hour, or with a new password or key.",
+            Fix("user set", name, "--password-stdin", field="password"),
+        )
     else:
-        yield Reason("second-factor", DEPENDS, r.SSH_AND_FTP, "The client must also send a one-time code, at the "
-                     "prompt or appended to the password.")
-        yield Reason("second-factor", ADMITTED, r.WEB, "The web client asks for a one-time code. Programs that use "
-                     "HTTPS need an API key.")
+        yield Reason(
+            "second-factor",
+            DEPENDS,
+            r.SSH_AND_FTP,
+            "The client must also send a one-time code, at the prompt or appended to the password.",
+        )
+        yield Reason(
+            "second-factor",
+            ADMITTED,
+            r.WEB,
+            "The web client asks for a one-time code. Programs that use HTTPS need an API key.",
+        )
 
 
 def _client_certificate(machine: Machine, user: str) -> Iterator[Reason]:
@@ -171,12 +258,22 @@ def _client_certificate(machine: Machine, user: str) -> Iterator[Reason]:
         return
     if not machine.options.get(FTP_CAS_KEY):
         hint = " Add the user's accepted certificate itself, not its issuer." if ids_of(profile.own) else ""
-        yield Reason("no-client-ca", REFUSED, methods, "FTPS requires a client certificate, but no CA for client "
-                     f"certificates is trusted.{hint}", Fix("ftp client-ca add", "", "FILE", ADMIN))
+        yield Reason(
+            "no-client-ca",
+            REFUSED,
+            methods,
+            f"FTPS requires a client certificate, but no CA for client certificates is trusted.{hint}",
+            Fix("ftp client-ca add", "", "FILE", ADMIN),
+        )
         return
     listed = profile.own.get(CERTIFICATES, "")
     which = "one of the fingerprints that the account lists" if listed else f"the common name {user}"
     if not listed and ids_of(profile.own):
         which += ", or one that is accepted for the user"
-    yield Reason("client-certificate", DEPENDS, methods, f"FTPS requires a client certificate with {which}.",
-                 r.setting_fix(USER, user, CERTIFICATES, listed, f"{listed},FINGERPRINT".lstrip(",")))
+    yield Reason(
+        "client-certificate",
+        DEPENDS,
+        methods,
+        f"FTPS requires a client certificate with {which}.",
+        r.setting_fix(USER, user, CERTIFICATES, listed, f"{listed},FINGERPRINT".lstrip(",")),
+    )

@@ -71,8 +71,14 @@ class Reason(NamedTuple):
 
 def setting_fix(kind: str, name: str, field: str, value: object, wanted: str) -> Fix:
     """Returns the command that changes one setting of a user or group."""
-    return Fix(f"{kind} set", name, f"--{field.replace('_', '-')} {shlex.quote(wanted)}",
-               MANAGER if kind == USER else OPERATOR, field, value)
+    return Fix(
+        f"{kind} set",
+        name,
+        f"--{field.replace('_', '-')} {shlex.quote(wanted)}",
+        MANAGER if kind == USER else OPERATOR,
+        field,
+        value,
+    )
 
 
 def option_fix(key: str, value: str, wanted: str) -> Fix:

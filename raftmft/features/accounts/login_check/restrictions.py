@@ -31,31 +31,52 @@ def of_account(machine: Machine, user: UserRow, address: str, now_ms: int) -> It
         yield Reason("disabled", REFUSED, ALL, "The account is disabled.", Fix("user enable", name))
     profile = machine.profiles.of(name)
     if profile.denial_reason(address, now_ms) == ACCOUNT_EXPIRED:
-        yield Reason("account-expired", REFUSED, ALL, f"The account expired at {profile.own['expires']}.",
-                     r.setting_fix(USER, name, "expires", profile.own["expires"], "TIME"))
+        yield Reason(
+            "account-expired",
+            REFUSED,
+            ALL,
+            f"The account expired at {profile.own['expires']}.",
+            r.setting_fix(USER, name, "expires", profile.own["expires"], "TIME"),
+        )
     for kind, holder, hours in _settings(machine, name, HOURS):
         if not is_within_hours(hours, now_ms // 60_000):
-            yield Reason(HOURS, REFUSED, ALL, f"{_called(kind, holder)} allows logins only during {hours}.",
-                         r.setting_fix(kind, holder, HOURS, hours, "HOURS"))
+            yield Reason(
+                HOURS,
+                REFUSED,
+                ALL,
+                f"{_called(kind, holder)} allows logins only during {hours}.",
+                r.setting_fix(kind, holder, HOURS, hours, "HOURS"),
+            )
     for kind, holder, networks in _settings(machine, name, "networks"):
         if not address or not admits(parse_sources(networks), parse_host(address)):
-            yield Reason("network", REFUSED if address else DEPENDS, ALL,
-                         f"{_called(kind, holder)} allows logins only from {networks}.",
-                         r.setting_fix(kind, holder, "networks", networks, _with_address(networks, address)))
+            yield Reason(
+                "network",
+                REFUSED if address else DEPENDS,
+                ALL,
+                f"{_called(kind, holder)} allows logins only from {networks}.",
+                r.setting_fix(kind, holder, "networks", networks, _with_address(networks, address)),
+            )
 
 
 def of_protocols(machine: Machine, user: str) -> Iterator[Reason]:
     """Yields a reason for each setting that denies a protocol."""
-    denied = [protocol for protocol in offered_protocols(machine, user)
-              if not machine.profiles.allows_protocol(user, protocol)]
+    denied = [
+        protocol
+        for protocol in offered_protocols(machine, user)
+        if not machine.profiles.allows_protocol(user, protocol)
+    ]
     for kind, holder, text in _settings(machine, user, "protocols") or [(USER, user, "")]:
         allowed = parse_protocols(text) if text else machine.options.get(PROTOCOLS_KEY)
         if missing := [protocol for protocol in denied if not is_allowed(protocol, [allowed])]:
             source = _called(kind, holder) if text else f"The default ({PROTOCOLS_KEY})"
             wanted = ",".join([*allowed, missing[0] if len(missing) == 1 else "PROTOCOL"])
-            yield Reason(PROTOCOL, REFUSED, tuple(method for method in ALL if method.protocol in missing),
-                         f"{source} allows only {' and '.join(allowed).upper()}.",
-                         r.setting_fix(kind, holder, "protocols", text, wanted))
+            yield Reason(
+                PROTOCOL,
+                REFUSED,
+                tuple(method for method in ALL if method.protocol in missing),
+                f"{source} allows only {' and '.join(allowed).upper()}.",
+                r.setting_fix(kind, holder, "protocols", text, wanted),
+            )
 
 
 def of_moment(machine: Machine, user: UserRow, address: str, now_ms: int) -> Iterator[Reason]:
@@ -69,15 +90,30 @@ def of_moment(machine: Machine, user: UserRow, address: str, now_ms: int) -> Ite
         cause = "after failed logins" if ban.actor == AUTOMATIC_ACTOR else "by an administrator"
         until = f" until {iso(ban.until_ms)[:19]}Z" if ban.until_ms else ""
         extent = f" with all of {ban.network}" if ip_network(ban.network).num_addresses > 1 else ""
-        yield Reason("banned", REFUSED if address else DEPENDS, methods, f"{which} is banned{extent} {cause}{until}.",
-                     ban_fix(ban))
+        yield Reason(
+            "banned",
+            REFUSED if address else DEPENDS,
+            methods,
+            f"{which} is banned{extent} {cause}{until}.",
+            ban_fix(ban),
+        )
     hosts = known if address else [*known, *(row.address for row in machine.sessions.refusals.of_user(user.name)[:1])]
     if delay_ms := max((machine.brute_force.delay_ms(host, user.name, now_ms) for host in hosts), default=0):
-        yield Reason("delayed", ADMITTED, r.PASSWORDS,
-                     f"After failed logins, each password is checked with a delay of {delay_ms / 1000:g} s.")
+        yield Reason(
+            "delayed",
+            ADMITTED,
+            r.PASSWORDS,
+            f"After failed logins, each password is checked with a delay of {delay_ms / 1000:g} s.",
+        )
     if machine.settings.is_paused:
-        yield Reason("paused", ADMITTED, ALL, "The cluster is paused after a restore. Direct logins work, but "
-                     "gateways, invitations and password resets do not.", Fix("resume", "", "--dry-run", ADMIN))
+        yield Reason(
+            "paused",
+            ADMITTED,
+            ALL,
+            "The cluster is paused after a restore. Direct logins work, but "
+            "gateways, invitations and password resets do not.",
+            Fix("resume", "", "--dry-run", ADMIN),
+        )
 
 
 def login_addresses(machine: Machine, user: UserRow) -> list[str]:
@@ -104,10 +140,18 @@ def _session_limit(machine: Machine, user: UserRow) -> Iterator[Reason]:
     members = machine.sessions.reached_limit(user.name)[1]
     has_pooled = any(machine.sessions.pooled_under_limit(user.name, None, member, 1) for member in members)
     text = f"{_called(limit.kind, limit.name)} has reached its session limit of {limit.most}."
-    fix = (r.setting_fix(limit.kind, limit.name, "max_sessions", limit.most, "N") if limit.name
-           else r.option_fix(SESSIONS_KEY, str(limit.most), "N"))
-    yield Reason("session-limit", DEPENDS if has_pooled else REFUSED, ALL,
-                 text + " A login succeeds if one of its HTTPS sessions is idle." * has_pooled, fix)
+    fix = (
+        r.setting_fix(limit.kind, limit.name, "max_sessions", limit.most, "N")
+        if limit.name
+        else r.option_fix(SESSIONS_KEY, str(limit.most), "N")
+    )
+    yield Reason(
+        "session-limit",
+        DEPENDS if has_pooled else REFUSED,
+        ALL,
+        text + " A login succeeds if one of its HTTPS sessions is idle." * has_pooled,
+        fix,
+    )
 
 
 def _settings(machine: Machine, user: str, field: str) -> list[tuple[str, str, Any]]:

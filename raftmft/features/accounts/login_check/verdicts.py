@@ -20,26 +20,50 @@ from raftmft.node.auth.directory.entries import Entry
 FIX = {"command": str, "role": str, "action": str, "name": str, "field": (str, None), "value": None}
 VERDICTS = {
     "verdict": str,
-    "protocols": [{"name": str, "label": str, "allowed": bool, "verdict": str,
-                   "credentials": [{"credential": str, "verdict": str}]}],
-    "reasons": [{"code": str, "verdict": str, "protocols": [str], "text": str, "fix": (FIX, None)}]}
+    "protocols": [
+        {
+            "name": str,
+            "label": str,
+            "allowed": bool,
+            "verdict": str,
+            "credentials": [{"credential": str, "verdict": str}],
+        }
+    ],
+    "reasons": [{"code": str, "verdict": str, "protocols": [str], "text": str, "fix": (FIX, None)}],
+}
 
 
-def check(machine: Machine, user: UserRow, now_ms: int, address: str = "", closed: Collection[str] = (),
-          entry: Entry | None = None) -> dict[str, Any]:
+def check(
+    machine: Machine,
+    user: UserRow,
+    now_ms: int,
+    address: str = "",
+    closed: Collection[str] = (),
+    entry: Entry | None = None,
+) -> dict[str, Any]:
     """Returns the shape VERDICTS. No member serves the protocols `closed`, and `entry` is the user's LDAP entry."""
-    reasons = [*restrictions.of_moment(machine, user, address, now_ms), *of_client_usage(machine, user.name, now_ms),
-               *_configured(machine, user, now_ms, address, closed, entry)]
+    reasons = [
+        *restrictions.of_moment(machine, user, address, now_ms),
+        *of_client_usage(machine, user.name, now_ms),
+        *_configured(machine, user, now_ms, address, closed, entry),
+    ]
     verdicts = {method: r.verdict_of(method, reasons) for method in _offered(machine, user)}
     allowed, protocols = allowed_protocols(machine, user.name), []
     for service, label in r.LABELS.items():
         own = {method: verdict for method, verdict in verdicts.items() if method.service == service}
         if not own:
             continue
-        protocols.append({
-            "name": service, "label": label, "allowed": next(iter(own)).protocol in allowed,
-            "verdict": r.best(own.values()),
-            "credentials": [{"credential": method.credential, "verdict": verdict} for method, verdict in own.items()]})
+        protocols.append(
+            {
+                "name": service,
+                "label": label,
+                "allowed": next(iter(own)).protocol in allowed,
+                "verdict": r.best(own.values()),
+                "credentials": [
+                    {"credential": method.credential, "verdict": verdict} for method, verdict in own.items()
+                ],
+            }
+        )
 
     absences = [reason for reason in reasons if reason.is_absence]
     with_credential = {method.service for method in verdicts if r.verdict_of(method, absences) == ADMITTED}
@@ -51,20 +75,33 @@ def check(machine: Machine, user: UserRow, now_ms: int, address: str = "", close
         elif reason.is_absence:
             services = [one["name"] for one in protocols if one["name"] in services and one["verdict"] == r.DEPENDS]
         if services:
-            shown.append({"code": reason.code, "verdict": reason.verdict, "protocols": list(dict.fromkeys(services)),
-                          "text": reason.text, "fix": described_fix(reason.fix)})
+            shown.append(
+                {
+                    "code": reason.code,
+                    "verdict": reason.verdict,
+                    "protocols": list(dict.fromkeys(services)),
+                    "text": reason.text,
+                    "fix": described_fix(reason.fix),
+                }
+            )
     return {"verdict": r.best(verdicts.values()), "protocols": protocols, "reasons": shown}
 
 
 def login_problem(machine: Machine, user: UserRow, now_ms: int, *, has_https_port: Callable[[], bool]) -> str | None:
     """Returns the main reason if the user cannot log in at all, at any hour and from any address. Asks no server."""
-    if (machine.profiles.allows_protocol(user.name, SFTP) and has_sftp_credential(machine, user, now_ms)
-            and r.verdict_of(r.SFTP_KEY, restrictions.of_account(machine, user, "", now_ms)) != REFUSED):
+    if (
+        machine.profiles.allows_protocol(user.name, SFTP)
+        and has_sftp_credential(machine, user, now_ms)
+        and r.verdict_of(r.SFTP_KEY, restrictions.of_account(machine, user, "", now_ms)) != REFUSED
+    ):
         return None  # the usual case in a list of thousands
     allowed = allowed_protocols(machine, user.name)
     closed = [HTTPS] if HTTPS in allowed and not has_https_port() else []
-    reasons = [reason for reason in _configured(machine, user, now_ms, "", closed, None)
-               if reason.verdict == REFUSED and reason.code != restrictions.HOURS]
+    reasons = [
+        reason
+        for reason in _configured(machine, user, now_ms, "", closed, None)
+        if reason.verdict == REFUSED and reason.code != restrictions.HOURS
+    ]
     if not {method for reason in reasons for method in reason.methods}.issuperset(_offered(machine, user)):
         return None
     relevant = [reason for reason in reasons if any(method.protocol in allowed for method in reason.methods)]
@@ -81,23 +118,43 @@ def described_fix(fix: Fix | None) -> dict[str, Any] | None:
     return None if fix is None else {key: getattr(fix, key) for key in FIX}
 
 
-def _configured(machine: Machine, user: UserRow, now_ms: int, address: str, closed: Collection[str],
-                entry: Entry | None) -> list[Reason]:
-    ports = [Reason("no-port", REFUSED, r.methods_of(protocol), f"No running member serves {protocol.upper()}. An "
-                    f"administrator must give the members the setting {PORT_SETTINGS[protocol]}.")
-             for protocol in closed]
+def _configured(
+    machine: Machine, user: UserRow, now_ms: int, address: str, closed: Collection[str], entry: Entry | None
+) -> list[Reason]:
+    ports = [
+        Reason(
+            "no-port",
+            REFUSED,
+            r.methods_of(protocol),
+            f"No running member serves {protocol.upper()}. An "
+            f"administrator must give the members the setting {PORT_SETTINGS[protocol]}.",
+        )
+        for protocol in closed
+    ]
     if not is_enabled(machine.options) and AS2 in offered_protocols(machine, user.name):
-        ports.append(Reason("as2-off", REFUSED, (r.AS2_MESSAGE,), "The cluster does not accept AS2 messages.",
-                            r.option_fix(AS2_ENABLED_KEY, OFF, ON)))
-    return [*restrictions.of_account(machine, user, address, now_ms),
-            *of_credentials(machine, user, address, now_ms, entry), *ports,
-            *restrictions.of_protocols(machine, user.name)]
+        ports.append(
+            Reason(
+                "as2-off",
+                REFUSED,
+                (r.AS2_MESSAGE,),
+                "The cluster does not accept AS2 messages.",
+                r.option_fix(AS2_ENABLED_KEY, OFF, ON),
+            )
+        )
+    return [
+        *restrictions.of_account(machine, user, address, now_ms),
+        *of_credentials(machine, user, address, now_ms, entry),
+        *ports,
+        *restrictions.of_protocols(machine, user.name),
+    ]
 
 
 def _offered(machine: Machine, user: UserRow) -> list[Method]:
-    is_set_up = {r.SFTP_CERTIFICATE: machine.catalog.rows("SELECT 1 FROM user_cas LIMIT 1"),
-                 r.WEB_SSO: machine.user_sign_ins.provider.get(),
-                 r.AS2_MESSAGE: AS2 in offered_protocols(machine, user.name)}
+    is_set_up = {
+        r.SFTP_CERTIFICATE: machine.catalog.rows("SELECT 1 FROM user_cas LIMIT 1"),
+        r.WEB_SSO: machine.user_sign_ins.provider.get(),
+        r.AS2_MESSAGE: AS2 in offered_protocols(machine, user.name),
+    }
     return [method for method in r.ALL if is_set_up.get(method, True)]
 
 

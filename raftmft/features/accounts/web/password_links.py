@@ -56,23 +56,41 @@ REQUESTS_AT_ONCE, REQUEST_EVERY_S = 10, 30
 """The limit on the requests for a reset from one client address to one node."""
 COMMIT_DELAY_S, MAX_WAITING = 0.2, 1000
 MAX_USERS_OF_ADDRESS = 5
-_SHOWN_OF_SHEET = ("user", "protocols", "host", "port", "host_keys", "ftps_addresses", "ftps_implicit_addresses",
-                   "has_totp", "text")
+_SHOWN_OF_SHEET = (
+    "user",
+    "protocols",
+    "host",
+    "port",
+    "host_keys",
+    "ftps_addresses",
+    "ftps_implicit_addresses",
+    "has_totp",
+    "text",
+)
 
 
 class PasswordLinks:
     """Answers the messages about tokens. Keep `requests.run` running. `sheet` returns a connection sheet."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, logins: Logins, sign_ins: SignIns, vault: Sealer,
-                 member: str, sheet: Callable[[UserRow], Awaitable[Fields]]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        logins: Logins,
+        sign_ins: SignIns,
+        vault: Sealer,
+        member: str,
+        sheet: Callable[[UserRow], Awaitable[Fields]],
+    ) -> None:
         self._sheet = sheet
         self._machine, self._epoch, self._logins = machine, epoch, logins
         self._sign_ins, self._vault, self._member = sign_ins, vault, member
         self._threads = trio.CapacityLimiter(1)
         self._rates = AddressRates(burst_s=REQUESTS_AT_ONCE * REQUEST_EVERY_S, max_delay_s=0)
         self._unsent = LimitedLog(log, logging.INFO)
-        self.requests: Batcher[m.RequestReset] = Batcher(self._mail_links, delay_s=COMMIT_DELAY_S, most_at_once=1,
-                                                         most_waiting=MAX_WAITING)
+        self.requests: Batcher[m.RequestReset] = Batcher(
+            self._mail_links, delay_s=COMMIT_DELAY_S, most_at_once=1, most_waiting=MAX_WAITING
+        )
 
     @handles
     async def _request_reset(self, _: Worker, request: m.RequestReset) -> None:
@@ -107,16 +125,23 @@ class PasswordLinks:
         if problem := machine.password_tokens.reset_problem(user, now_ms()) or denial_reason(machine, name, address):
             return problem
         sealed = await self._vault.seal(SEALED_AS, token.encode())
-        outcome = await self._epoch.execute(PasswordResetRequest(
-            name, token_hash(token, machine.settings.cluster_id), sealed, self._member, address))
+        outcome = await self._epoch.execute(
+            PasswordResetRequest(name, token_hash(token, machine.settings.cluster_id), sealed, self._member, address)
+        )
         return "" if outcome.rejection is None else outcome.rejection.text
 
     @handles
     async def _show(self, _: Worker, request: m.ShowPasswordLink) -> m.PasswordLink:
         user, options = (await self._usable(request.token, request.address))[1], self._machine.options
-        link = m.PasswordLink(user.name, bool(user.password_hash), self._logins.codes.is_needed(user.name),
-                              min_chosen_length(options), options.get(KINDS_KEY),
-                              password_requirements(options, user.name), self._machine.acceptance.choices(user))
+        link = m.PasswordLink(
+            user.name,
+            bool(user.password_hash),
+            self._logins.codes.is_needed(user.name),
+            min_chosen_length(options),
+            options.get(KINDS_KEY),
+            password_requirements(options, user.name),
+            self._machine.acceptance.choices(user),
+        )
         if link.choices:
             link.protocols = self._machine.profiles.protocols(user.name)
             if self._machine.totp.is_outstanding(user.name):
@@ -135,8 +160,11 @@ class PasswordLinks:
         hashed = await self._hashed(user, password)
 
         async def commit(ticket: str) -> int:
-            outcome = await self._epoch.execute(PasswordTokenRedeem(
-                token.hash, hashed, self._member, self._epoch.number, address, user.credential, step, ticket))
+            outcome = await self._epoch.execute(
+                PasswordTokenRedeem(
+                    token.hash, hashed, self._member, self._epoch.number, address, user.credential, step, ticket
+                )
+            )
             value_of(outcome)
             return outcome.index
 
@@ -160,8 +188,9 @@ class PasswordLinks:
         elif self._logins.codes.is_needed(user.name):
             step = await self._step_of(user, address, request.code)
         hashed = await self._hashed(user, password) if password else ""
-        await self._epoch.value(InvitationAccept(token.hash, hashed, key, self._member, address, user.credential, step,
-                                                 sealed))
+        await self._epoch.value(
+            InvitationAccept(token.hash, hashed, key, self._member, address, user.credential, step, sealed)
+        )
         sheet = await self._sheet(machine.users.get(user.name) or user)
         return json.dumps({name: sheet[name] for name in _SHOWN_OF_SHEET})
 
@@ -171,7 +200,8 @@ class PasswordLinks:
 
     async def _hashed(self, user: UserRow, password: str) -> str:
         if self._machine.catalog.terms(USER, user.name).get(MUST_CHANGE) and await trio.to_thread.run_sync(
-                verify, user.password_hash or "", password, limiter=self._threads):
+            verify, user.password_hash or "", password, limiter=self._threads
+        ):
             raise Rejected(Code.INVALID, "choose another password: this is the old one")
         return await trio.to_thread.run_sync(hash_password, password, limiter=self._threads)
 
@@ -189,8 +219,9 @@ class PasswordLinks:
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
         if why := denial_reason(machine, user.name, address):
             self._logins.record_refusal(user.name, address, f"{found.kind} link: {why}", HTTPS)
-            raise Rejected(Code.PERMISSION, "you may not sign in from this network or at this time; the link remains "
-                                            "valid")
+            raise Rejected(
+                Code.PERMISSION, "you may not sign in from this network or at this time; the link remains valid"
+            )
         return found, user
 
     async def _step_of(self, user: UserRow, address: str, code: str) -> int:
@@ -200,8 +231,9 @@ class PasswordLinks:
         except Rejected as refusal:
             self._logins.refused(user.name, address, str(refusal), HTTPS)
             if str(refusal) == NO_TRIES_LEFT:
-                raise Rejected(Code.LIMIT, "there were too many wrong codes; try again in an hour, or ask an "
-                                           "administrator") from None
+                raise Rejected(
+                    Code.LIMIT, "there were too many wrong codes; try again in an hour, or ask an administrator"
+                ) from None
             if refusal.code in (Code.INVALID, Code.PERMISSION):
                 raise Rejected(WRONG_CODE, "the one-time code is incorrect, or was used before") from None
             raise
@@ -220,5 +252,9 @@ def unavailable_resets(machine: Machine) -> Iterator[Entry]:
     """Yields the problem of a cluster that allows password resets, but cannot mail their links."""
     tokens = machine.password_tokens
     if tokens.is_reset_on and (problem := tokens.mail_problem()):
-        yield Entry("password-reset", 1, f"{PASSWORD_RESET_KEY} is on, but users cannot reset passwords, because "
-                                         f"{problem}", "raftmft mail show")
+        yield Entry(
+            "password-reset",
+            1,
+            f"{PASSWORD_RESET_KEY} is on, but users cannot reset passwords, because {problem}",
+            "raftmft mail show",
+        )

@@ -56,16 +56,22 @@ class SelfService:
         is_permitted, is_local = is_owner and rules.is_on_for(user.name), rules.is_local(user.name)
         terms = machine.catalog.terms(USER, user.name)
         return m.Account(
-            user.name, terms.get(DISPLAY_NAME, ""), terms.get(EMAIL, ""), session.method,
+            user.name,
+            terms.get(DISPLAY_NAME, ""),
+            terms.get(EMAIL, ""),
+            session.method,
             has_password=bool(user.password_hash) or not is_local,
             has_second_factor=machine.totp.get(user.name) is not None,
-            is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
+            is_second_factor_required=rules.is_totp_required(user),
+            has_self_service=is_permitted,
             recovery_codes=machine.totp.recovery.count(user.uid) if machine.totp.recovery.is_available else None,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
             password_requirements=password_requirements(machine.options, user.name),
             start_directory=usable_start_directory(machine.namespace, user.name),
             has_trash=machine.user_trash.has_trash(user.name),
-            can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
+            can_change_keys=is_permitted and is_local,
+            links=machine.share_links.records.kinds_of(user.name),
+        )
 
     @handles
     async def _confirm(self, _: Worker, request: m.ConfirmPassword) -> None:

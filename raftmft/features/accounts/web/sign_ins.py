@@ -93,8 +93,18 @@ class SignIns:
         secret, ticket = make_secret(self._state.machine.settings.cluster_id)
         return render(await commit(ticket), secret)
 
-    async def begin(self, user: str, address: str, method: str, credential: int, code: str | None,
-                    new_password: str | None = None, provider: int = 0, subject: str = "", secret: Secret = ()) -> str:
+    async def begin(
+        self,
+        user: str,
+        address: str,
+        method: str,
+        credential: int,
+        code: str | None,
+        new_password: str | None = None,
+        provider: int = 0,
+        subject: str = "",
+        secret: Secret = (),
+    ) -> str:
         """Completes a sign-in as `Logins.login` completes a login, and returns its cookie.
 
         Raises Rejected, with MUST_ENROLL if all that the user lacks is a required second factor.
@@ -102,23 +112,48 @@ class SignIns:
         kind = partial(UserSignIn, provider=provider, subject=subject)
         return await self._commit(kind, user, address, method, credential, code, new_password, secret)
 
-    async def enroll(self, user: str, address: str, method: str, credential: int, seed: seeds.ConfirmedSeed,
-                     provider: int = 0, subject: str = "") -> Enrolled:
+    async def enroll(
+        self,
+        user: str,
+        address: str,
+        method: str,
+        credential: int,
+        seed: seeds.ConfirmedSeed,
+        provider: int = 0,
+        subject: str = "",
+    ) -> Enrolled:
         """Like `begin`, but also stores the user's first second factor. `user` is the account's stored name."""
         codes, hashes = recovery_codes.new_codes()
-        kind = partial(UserEnroll, provider=provider, subject=subject, seed_step=seed.step, recovery_hashes=hashes,
-                       sealed=await self._logins.codes.seal(user, seed.seed))
+        kind = partial(
+            UserEnroll,
+            provider=provider,
+            subject=subject,
+            seed_step=seed.step,
+            recovery_hashes=hashes,
+            sealed=await self._logins.codes.seal(user, seed.seed),
+        )
         return Enrolled(await self._commit(kind, user, address, method, credential, None, None), codes)
 
-    async def _commit(self, kind: Callable[..., Command], user: str, address: str, method: str, credential: int,
-                      code: str | None, new_password: str | None, secret: Secret = ()) -> str:
+    async def _commit(
+        self,
+        kind: Callable[..., Command],
+        user: str,
+        address: str,
+        method: str,
+        credential: int,
+        code: str | None,
+        new_password: str | None,
+        secret: Secret = (),
+    ) -> str:
         async def commit(ticket: str) -> int:
             def command(login: Login) -> Command:
-                return kind(login.member, login.epoch, login.user, address, login.method, login.credential, login.step,
-                            ticket)
+                return kind(
+                    login.member, login.epoch, login.user, address, login.method, login.credential, login.step, ticket
+                )
 
-            value = await self._logins.login(user, address, method, credential, code=code, new=new_password,
-                                             sign_in=command, secret=secret)
+            value = await self._logins.login(
+                user, address, method, credential, code=code, new=new_password, sign_in=command, secret=secret
+            )
             return int(value["id"])
 
         try:
@@ -159,8 +194,9 @@ class SignIns:
             try:
                 if seed is not None and verdict.credential and self._state.machine.totp.is_outstanding(account):
                     return await self.enroll(account, request.address, PASSWORD, verdict.credential, seed)
-                cookie = await self.begin(user, request.address, PASSWORD, verdict.credential, code,
-                                          request.new_password, secret=secret)
+                cookie = await self.begin(
+                    user, request.address, PASSWORD, verdict.credential, code, request.new_password, secret=secret
+                )
                 return Enrolled(cookie, [])
             except Rejected as refusal:
                 if refusal.code in (MUST_CHANGE, MUST_ENROLL):

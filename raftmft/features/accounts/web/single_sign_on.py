@@ -69,8 +69,16 @@ _CODE_REFUSED = "the one-time code is incorrect or already used, or you may not 
 class SingleSignOn:
     """The steps of single sign-on. The audit log has the reason for a refusal, and the browser only its kind."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, sign_ins: SignIns, vault: Vault,
-                 cluster_key: Callable[[], bytes], proxy: OptionalProxy = NO_PROXY) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        logins: Logins,
+        sign_ins: SignIns,
+        vault: Vault,
+        cluster_key: Callable[[], bytes],
+        proxy: OptionalProxy = NO_PROXY,
+    ) -> None:
         self._state, self._epoch, self._logins, self._sign_ins = state, epoch, logins, sign_ins
         self._flow = Flow(vault, cluster_key, USER_CLIENT_SECRET, "user oidc sign-in", proxy)
         self._attempts = Attempts(partial(logins.record_refusal, protocol=HTTPS))
@@ -104,13 +112,19 @@ class SingleSignOn:
         # An account's `email` may be only its contact person, and no password would keep that person out.
         user = self._renamed_user(name, subject) or await self._sign_ins.account(name, address, by_email=False)
         credential = await self._admitted(user, address, provider.since, subject)
-        confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since,
-                     "person": person_in(claims)}
+        confirmed = {
+            "user": user,
+            "subject": subject,
+            "uid": self._uid(user),
+            "provider": provider.since,
+            "person": person_in(claims),
+        }
         if self._logins.codes.is_needed(user):
             return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED))
         try:
             cookie = await self._sign_ins.begin(
-                user, address, OIDC, credential, None, provider=provider.since, subject=subject)
+                user, address, OIDC, credential, None, provider=provider.since, subject=subject
+            )
         except Rejected as refusal:
             if refusal.code == MUST_ENROLL:
                 return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED), must_enroll=True)
@@ -142,8 +156,12 @@ class SingleSignOn:
             if seed is not None and self._state.machine.totp.is_outstanding(user):
                 signed_in = await self._sign_ins.enroll(user, address, OIDC, credential, seed, since, subject)
             else:
-                signed_in = Enrolled(await self._sign_ins.begin(
-                    user, address, OIDC, credential, request.code, provider=since, subject=subject), [])
+                signed_in = Enrolled(
+                    await self._sign_ins.begin(
+                        user, address, OIDC, credential, request.code, provider=since, subject=subject
+                    ),
+                    [],
+                )
         except Rejected:
             raise Rejected(UNAUTHENTICATED, _CODE_REFUSED) from None
         await self._fill_in(confirmed)
@@ -160,8 +178,10 @@ class SingleSignOn:
             return
         terms = catalog.terms(USER, user)
         fields = {field: value for field, value in confirmed.get("person", {}).items() if not terms.get(field)}
-        if EMAIL in fields and (catalog.user_for_sign_in(fields[EMAIL]) not in (None, user)
-                                or (catalog.level < RELEASE_0_5 and not fields[EMAIL].isascii())):
+        if EMAIL in fields and (
+            catalog.user_for_sign_in(fields[EMAIL]) not in (None, user)
+            or (catalog.level < RELEASE_0_5 and not fields[EMAIL].isascii())
+        ):
             del fields[EMAIL]
         if fields:
             with suppress(RaftmftError):  # the next sign-in tries again
@@ -184,8 +204,11 @@ class SingleSignOn:
             if refusal.code == TOO_OFTEN:
                 raise Rejected(Code.LIMIT, str(refusal)) from None
             self._failures.say("a user's single sign-on failed: %s", refusal)
-            raise (Rejected(Code.PERMISSION, _REFUSED) if refusal.code == Code.PERMISSION
-                   else Rejected(UNAVAILABLE, _FAILED)) from None
+            raise (
+                Rejected(Code.PERMISSION, _REFUSED)
+                if refusal.code == Code.PERMISSION
+                else Rejected(UNAVAILABLE, _FAILED)
+            ) from None
 
     def _renamed_user(self, name: str, subject: str) -> str | None:
         """Returns the identity's user if the provider still gives one of that user's former names."""

@@ -26,10 +26,22 @@ class RestoreApi:
         """Returns the operations."""
         target = Field("target", "text", "a backup target to read instead of the restore's previous source")
         return [
-            Operation("POST", f"{V1}/restore", "Copy the content that a restore has not brought back yet", self._retry,
-                      {"source": str, "snapshot": str}, body=(target,)),
-            Operation("DELETE", f"{V1}/restore", "Stop copying content from the backup of a restored cluster",
-                      self._abandon, {})]
+            Operation(
+                "POST",
+                f"{V1}/restore",
+                "Copy the content that a restore has not brought back yet",
+                self._retry,
+                {"source": str, "snapshot": str},
+                body=(target,),
+            ),
+            Operation(
+                "DELETE",
+                f"{V1}/restore",
+                "Stop copying content from the backup of a restored cluster",
+                self._abandon,
+                {},
+            ),
+        ]
 
     async def _abandon(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -48,6 +60,7 @@ class RestoreApi:
             location = self._access.require(target).settings.location
             async with self._access.open(target) as agent:  # A source that works is not replaced by one that does not.
                 await agent.call(f"{TASKS}:require_snapshot", {"snapshot": restore.snapshot}, background=False)
-        await self._epoch.value(RestoreBegin(location, restore.snapshot, restore.through, restore.total_bytes, sealed,
-                                             target, call.actor))
+        await self._epoch.value(
+            RestoreBegin(location, restore.snapshot, restore.through, restore.total_bytes, sealed, target, call.actor)
+        )
         return {"source": location, "snapshot": restore.snapshot}

@@ -90,9 +90,21 @@ class Copier:
     `recheck` waits for a new pass of the repairer.
     """
 
-    def __init__(self, me: str, state: ReplicatedState, view: ClusterView, source: BackupSource, storage: SegmentStore,
-                 fetcher: Fetcher, marker: Marker, *, is_here: Callable[[bytes], bool], copies: Copies,
-                 has_space: Callable[[], bool], recheck: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        view: ClusterView,
+        source: BackupSource,
+        storage: SegmentStore,
+        fetcher: Fetcher,
+        marker: Marker,
+        *,
+        is_here: Callable[[bytes], bool],
+        copies: Copies,
+        has_space: Callable[[], bool],
+        recheck: Callable[[], Awaitable[None]],
+    ) -> None:
         self._me, self._state, self._view, self._source = me, state, view, source
         self._storage, self._fetcher, self._marker = storage, fetcher, marker
         self._is_here, self._copies, self._has_space = is_here, copies, has_space
@@ -201,15 +213,15 @@ class Copier:
 
     # --- copying ---------------------------------------------------------------------------------------------------
     async def _obtain(self, walk: _Pass, ids: list[bytes], progress_bytes: int = 0) -> None:
-        """Stores the chunks, or records in `walk` why not. Waits while the backup is unreachable or the disk is full.
-        """
+        """Stores the chunks, or records in `walk` why not. Waits while the backup is unreachable or the disk is full."""
         total, done, rested_at, pause_s = len(ids), 0, 0.0, FIRST_RETRY_S
 
         async def advance(chunks: int) -> None:
             nonlocal done, rested_at
             done += chunks
-            self._share.copied_bytes = max(self._share.copied_bytes,
-                                           walk.passed_bytes + progress_bytes * min(done, total) // total)
+            self._share.copied_bytes = max(
+                self._share.copied_bytes, walk.passed_bytes + progress_bytes * min(done, total) // total
+            )
             self._report(walk.error)
             if self._view.is_busy():
                 await trio.sleep(min(LONGEST_REST_S, BUSY_REST * (trio.current_time() - rested_at)))

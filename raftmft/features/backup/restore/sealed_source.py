@@ -24,5 +24,7 @@ def decode(data: bytes) -> tuple[Location, bytes]:
         url, options, secrets, keys = unpack(data, MAX_SEALED_BYTES)
         return Location(url, dict(options), dict(secrets)), keys
     except (FrameError, TypeError, ValueError):
-        raise CorruptFile("the stored source of the restore is malformed; give another with raftmft backup "
-                          "retry-restore --from TARGET") from None
+        raise CorruptFile(
+            "the stored source of the restore is malformed; give another with raftmft backup "
+            "retry-restore --from TARGET"
+        ) from None

@@ -38,9 +38,18 @@ ASK_EVERY_S, ASK_LIMIT_S = 1.0, 2.0
 MAX_EXAMPLES = 5
 """The number of files with missing content that the audit record names."""
 MAX_ERROR_CHARS = 600
-RESTORE = {"source": str, "snapshot": str, "percent": int, "bytes": int, "copied_bytes": int, "seconds": (int, None),
-           "error": str, "on_demand": bool, "text": str,
-           "members": [{"name": str, "percent": (int, None), "error": str}]}
+RESTORE = {
+    "source": str,
+    "snapshot": str,
+    "percent": int,
+    "bytes": int,
+    "copied_bytes": int,
+    "seconds": (int, None),
+    "error": str,
+    "on_demand": bool,
+    "text": str,
+    "members": [{"name": str, "percent": (int, None), "error": str}],
+}
 LAST_RESTORE = {"source": str, "snapshot": str, "outcome": str, "missing_chunks": int}
 """The shapes of the values in `RestoreService.describe`."""
 
@@ -51,9 +60,18 @@ class RestoreService:
     `has_space` returns whether a member accepts content, and `files_of` describes the references to chunks.
     """
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, view: ClusterView,
-                 source: BackupSource, copier: Copier, has_space: Callable[[str], bool],
-                 files_of: Callable[[list[bytes]], Awaitable[dict[bytes, str]]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        state: ReplicatedState,
+        epoch: Epoch,
+        links: PeerLinks,
+        view: ClusterView,
+        source: BackupSource,
+        copier: Copier,
+        has_space: Callable[[str], bool],
+        files_of: Callable[[list[bytes]], Awaitable[dict[bytes, str]]],
+    ) -> None:
         self._me, self._state, self._epoch, self._links, self._view = me, state, epoch, links, view
         self._source, self._copier, self._has_space, self._files_of = source, copier, has_space, files_of
         self._others: dict[str, Share] = {}
@@ -80,13 +98,28 @@ class RestoreService:
         """Returns the keys `restore` and `last_restore` of the status document."""
         latest = self._state.machine.restore.latest()
         if latest is None or latest.state != COPYING:
-            return {"restore": None, "last_restore": latest and {
-                "source": latest.location, "snapshot": latest.snapshot, "outcome": latest.state,
-                "missing_chunks": latest.missing}}
+            return {
+                "restore": None,
+                "last_restore": latest
+                and {
+                    "source": latest.location,
+                    "snapshot": latest.snapshot,
+                    "outcome": latest.state,
+                    "missing_chunks": latest.missing,
+                },
+            }
         names, shares = {member.id: member.name for member in self._view.members()}, self._shares()
-        members = sorted(({"name": names[member], "percent": share and _percent(share, latest),
-                           "error": share.error if share else "it does not answer"}
-                          for member, share in shares.items()), key=lambda member: str(member["name"]))
+        members = sorted(
+            (
+                {
+                    "name": names[member],
+                    "percent": share and _percent(share, latest),
+                    "error": share.error if share else "it does not answer",
+                }
+                for member, share in shares.items()
+            ),
+            key=lambda member: str(member["name"]),
+        )
         copied_bytes = min(self._copied_bytes(), latest.total_bytes)
         percent = min(99, 100 * copied_bytes // max(1, latest.total_bytes))
         error = next((f"{member['name']}: {member['error']}" for member in members if member["error"]), "")
@@ -94,10 +127,21 @@ class RestoreService:
         text = f"restoring content from {latest.location}: {percent} % of {size_text(latest.total_bytes)} copied"
         if self._source.is_deferred:
             text = f"content is read from {latest.location} on demand, and will be copied after raftmft resume"
-        return {"last_restore": None, "restore": {
-            "source": latest.location, "snapshot": latest.snapshot, "percent": percent, "bytes": latest.total_bytes,
-            "copied_bytes": copied_bytes, "seconds": seconds, "error": error, "members": members,
-            "on_demand": self._source.is_deferred, "text": f"{text}, waiting for {error}" if error else text}}
+        return {
+            "last_restore": None,
+            "restore": {
+                "source": latest.location,
+                "snapshot": latest.snapshot,
+                "percent": percent,
+                "bytes": latest.total_bytes,
+                "copied_bytes": copied_bytes,
+                "seconds": seconds,
+                "error": error,
+                "members": members,
+                "on_demand": self._source.is_deferred,
+                "text": f"{text}, waiting for {error}" if error else text,
+            },
+        }
 
     def _shares(self) -> dict[str, Share | None]:
         """Returns the share of each storing member, or None if it did not answer."""
@@ -134,8 +178,11 @@ class RestoreService:
     async def _end_if_done(self) -> None:
         placement, storing, replicas = self._view.placed()
         shares, dead = self._shares(), self._view.dead()
-        done = {member: share for member, share in shares.items()
-                if share is not None and share.is_done and share.placement == placement}
+        done = {
+            member: share
+            for member, share in shares.items()
+            if share is not None and share.is_done and share.placement == placement
+        }
         pending = [member.id for member in storing if member.id not in done]
         unable = [member for member in pending if member in dead or not self._has_space(member)]
         if not self._source.is_active or not may_end(replicas, len(pending), len(unable)):
@@ -146,8 +193,10 @@ class RestoreService:
         if not (await self._epoch.execute(RestoreEnd(placement, missing, examples))).ok:
             return  # another member has ended it, or the members have changed
         if missing:
-            log.error("the restore is incomplete: the backup could not supply %s; see raftmft file list --damaged",
-                      counted(missing, "chunk"))
+            log.error(
+                "the restore is incomplete: the backup could not supply %s; see raftmft file list --damaged",
+                counted(missing, "chunk"),
+            )
         else:
             log.info("the restore of content is complete")
 

@@ -146,10 +146,17 @@ class BackupSource:
         own, writer = self._storage.writer, f"restore{secrets.token_hex(6)}"
         self._writers.add(writer)
         try:
-            result = await self._call("copy", {
-                "ids": ids, "writer": writer, "segment_bytes": min(SEGMENT_BYTES, own.segment_size),
-                "reserve_bytes": own.reserve_bytes, "snapshot": self.restore.snapshot if self.restore else ""},
-                callbacks={"advance": advance, "adopt": self._adopt})
+            result = await self._call(
+                "copy",
+                {
+                    "ids": ids,
+                    "writer": writer,
+                    "segment_bytes": min(SEGMENT_BYTES, own.segment_size),
+                    "reserve_bytes": own.reserve_bytes,
+                    "snapshot": self.restore.snapshot if self.restore else "",
+                },
+                callbacks={"advance": advance, "adopt": self._adopt},
+            )
         except RaftmftError:
             await self._adopt_all(writer)
             raise
@@ -174,8 +181,10 @@ class BackupSource:
         try:
             location, keys = sealed_source.decode(vault.open(sealed_source.NAME, restore.sealed))
         except SealBroken:
-            raise RaftmftError(f"the keys for {restore.location} were lost in a restore without a key export; run "
-                               "raftmft backup abandon-restore") from None
+            raise RaftmftError(
+                f"the keys for {restore.location} were lost in a restore without a key export; run "
+                "raftmft backup abandon-restore"
+            ) from None
 
         async def resolve(host: str, port: int) -> Route:
             # Whoever ran `restore` on the host chose this address, so the restored options need not allow it.
@@ -195,15 +204,17 @@ class BackupSource:
             if not self._is_connected:
                 await self._call("connect", {})
 
-    async def _call(self, function: str, arguments: dict[str, Any], limit_s: float = inf,
-                    callbacks: Callbacks | None = None) -> Any:
+    async def _call(
+        self, function: str, arguments: dict[str, Any], limit_s: float = inf, callbacks: Callbacks | None = None
+    ) -> Any:
         done, results, failure = trio.Event(), list[Any](), "the restore has ended or changed its source; try again"
 
         async def call(agent: Agent) -> None:
             nonlocal failure
             try:
-                results.append(await agent.call(f"{TASKS}:{function}", arguments, callbacks,
-                                                background=function == "copy"))
+                results.append(
+                    await agent.call(f"{TASKS}:{function}", arguments, callbacks, background=function == "copy")
+                )
                 self._is_connected |= function == "connect"
             except RaftmftError as error:
                 failure, self._is_connected = str(error), False

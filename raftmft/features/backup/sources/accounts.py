@@ -54,8 +54,9 @@ class AccountPlan:
     """False if the user must stay disabled until an administrator has acted on a warning."""
 
 
-def plan_account(stored: Stored, saved: SavedAccount, peek: Callable[[str, bytes], bytes | None], actor: str,
-                 now_ms: int) -> AccountPlan:
+def plan_account(
+    stored: Stored, saved: SavedAccount, peek: Callable[[str, bytes], bytes | None], actor: str, now_ms: int
+) -> AccountPlan:
     """Plans all settings except `enabled`. `peek` decrypts a sealed secret, or returns None if its key is unknown."""
     planner = _Planner(stored, saved, actor)
     planner.add_policy()
@@ -66,8 +67,10 @@ def plan_account(stored: Stored, saved: SavedAccount, peek: Callable[[str, bytes
         planner.add_folder()
     plan = planner.plan
     if saved.holds:
-        plan.warnings.append(f"legal holds are not restored ({some_of(saved.holds)}); if they still apply, place them "
-                             "again with raftmft hold add")
+        plan.warnings.append(
+            f"legal holds are not restored ({some_of(saved.holds)}); if they still apply, place them "
+            "again with raftmft hold add"
+        )
     plan.restored, plan.warnings = list(map(one_line, plan.restored)), list(map(one_line, plan.warnings))
     return plan
 
@@ -82,20 +85,29 @@ class _Planner:
     def add_policy(self) -> None:
         terms, path = dict(self._saved.policy), root_path(self._saved.kind, self._saved.name)
         if terms["write_once_s"] and sum(self._stored.keepers.values()) < LEAST_KEEPERS:
-            self._warn(f"write-once ({period_text(terms['write_once_s'])}) and expiry are not restored, because "
-                       f"write-once needs two keepers; see raftmft retention keepers, and raftmft retention set {path}")
+            self._warn(
+                f"write-once ({period_text(terms['write_once_s'])}) and expiry are not restored, because "
+                f"write-once needs two keepers; see raftmft retention keepers, and raftmft retention set {path}"
+            )
             terms |= {"write_once_s": 0, "expire_s": 0, "archive": ""}
         if terms["archive"] and not self._catalog.has(FOLDER, terms["archive"].removeprefix("/:")):
             # Without their archive, expired files would be deleted.
-            self._warn(f"archiving is not restored, because the folder {terms['archive']} does not exist; files do not "
-                       f"expire until you run raftmft retention set {path}")
+            self._warn(
+                f"archiving is not restored, because the folder {terms['archive']} does not exist; files do not "
+                f"expire until you run raftmft retention set {path}"
+            )
             terms |= {"expire_s": 0, "archive": ""}
         # A policy that was set since the restore began is the more recent decision.
         if terms != OFF and path not in self._stored.policies:
             self.plan.steps.append(RetentionSet(path, **terms, actor=self._actor))
-            self.plan.restored.append("retention policy, counted from the restore: " + "; ".join(
-                f"{term[:-2]} {period_text(value)}" if term.endswith("_s") else f"{term} {value}"
-                for term, value in terms.items() if value))
+            self.plan.restored.append(
+                "retention policy, counted from the restore: "
+                + "; ".join(
+                    f"{term[:-2]} {period_text(value)}" if term.endswith("_s") else f"{term} {value}"
+                    for term, value in terms.items()
+                    if value
+                )
+            )
 
     def add_seed(self, peek: Callable[[str, bytes], bytes | None]) -> None:
         name, seed = self._saved.name, self._saved.seed
@@ -103,8 +115,10 @@ class _Planner:
             return
         if peek(sealed_as(name), seed) is None:
             seed, self.plan.may_enable = MISSING_SEED, False
-            self._warn("the seed of its one-time codes is encrypted with a key that this cluster does not have; run "
-                       f"raftmft user totp enable {shlex.quote(name)} before you enable the user")
+            self._warn(
+                "the seed of its one-time codes is encrypted with a key that this cluster does not have; run "
+                f"raftmft user totp enable {shlex.quote(name)} before you enable the user"
+            )
         else:
             self.plan.restored.append("one-time codes")
         self.plan.steps.append(UserTotp(name, seed, self._actor))
@@ -113,15 +127,21 @@ class _Planner:
         name = self._saved.name
         fields = {term: value for term, value in self._saved.fields.items() if term != "enabled"}
         fields["keys"] = [line for line in fields["keys"] if self._is_key_free(line)]
-        fields["grants"] = [grant for grant in fields["grants"]
-                            if self._is_same(FOLDER, grant["folder"], f"the grant {grant_text(grant)}")]
+        fields["grants"] = [
+            grant
+            for grant in fields["grants"]
+            if self._is_same(FOLDER, grant["folder"], f"the grant {grant_text(grant)}")
+        ]
         fields["groups"] = self._groups(has_grants=bool(fields["grants"]))
         if fields["directory"] and not self._catalog.has(DIRECTORY, fields["directory"]):
-            self._warn(f"the user cannot log in, because its LDAP directory {fields['directory']} does not exist; see "
-                       "raftmft directory add")
+            self._warn(
+                f"the user cannot log in, because its LDAP directory {fields['directory']} does not exist; see "
+                "raftmft directory add"
+            )
         if fields["expires"] and moment_ms(fields["expires"]) <= now_ms:
-            self._warn(f"the account expired at {fields['expires']}; see "
-                       f"raftmft user set {shlex.quote(name)} --expires")
+            self._warn(
+                f"the account expired at {fields['expires']}; see raftmft user set {shlex.quote(name)} --expires"
+            )
         self._set(fields)
 
     def add_folder(self) -> None:
@@ -162,9 +182,12 @@ class _Planner:
     def _is_key_free(self, line: str) -> bool:
         """Whether no other user has been given this key since the snapshot."""
         fingerprint = parse_key_line(line)[1]
-        rows = self._stored.view.rows("SELECT name FROM user_keys JOIN users USING (uid) WHERE fingerprint = ? AND "
-                                      "name <> ?", fingerprint, self._saved.name)
-        owners = [name for name, in rows if [fingerprint, name] not in self._saved.shared_keys]
+        rows = self._stored.view.rows(
+            "SELECT name FROM user_keys JOIN users USING (uid) WHERE fingerprint = ? AND name <> ?",
+            fingerprint,
+            self._saved.name,
+        )
+        owners = [name for (name,) in rows if [fingerprint, name] not in self._saved.shared_keys]
         if owners:
             self._warn(f"the key {fingerprint} is not restored, because it belongs to the user {some_of(owners)}")
         return not owners
@@ -189,12 +212,15 @@ class _Planner:
         # A manager controls a user only if it has no direct grants and no other groups (core/identity/managers.py).
         if groups and not has_grants and (saved["grants"] or groups != saved["groups"]):
             deciding = [group for group in groups if not is_common(self._catalog, group)] or groups
-            managers = set.intersection(*(set(self._catalog.terms(GROUP, group).get("managers", ()))
-                                          for group in deciding))
+            managers = set.intersection(
+                *(set(self._catalog.terms(GROUP, group).get("managers", ())) for group in deciding)
+            )
             if managers:
                 self.plan.may_enable = False
-                self._warn(f"its membership in {counted(len(groups), 'group')} ({some_of(groups)}) is not restored, "
-                           f"because {some_of(managers)} could then manage the user; to accept that, run raftmft user "
-                           f"set {name} --group {' --group '.join(groups)}")
+                self._warn(
+                    f"its membership in {counted(len(groups), 'group')} ({some_of(groups)}) is not restored, "
+                    f"because {some_of(managers)} could then manage the user; to accept that, run raftmft user "
+                    f"set {name} --group {' --group '.join(groups)}"
+                )
                 return []
         return groups

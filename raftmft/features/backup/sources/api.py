@@ -14,12 +14,24 @@ from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest
 
-REPORT = {"state": str, "snapshot": str, "time": str, "files": int, "file_bytes": int, "unavailable": int,
-          "examples": [str], "restored": [str], "warnings": [str], "enabled": bool}
-_SUBJECT = (Field("kind", "text", "what to recreate", required=True, choices=(USER, FOLDER)),
-            Field("name", "text", "the name of the user or folder", required=True),
-            Field("from", "text", "the backup target", required=True),
-            Field("enable", "flag", "enable the user at the end; by default it stays disabled"))
+REPORT = {
+    "state": str,
+    "snapshot": str,
+    "time": str,
+    "files": int,
+    "file_bytes": int,
+    "unavailable": int,
+    "examples": [str],
+    "restored": [str],
+    "warnings": [str],
+    "enabled": bool,
+}
+_SUBJECT = (
+    Field("kind", "text", "what to recreate", required=True, choices=(USER, FOLDER)),
+    Field("name", "text", "the name of the user or folder", required=True),
+    Field("from", "text", "the backup target", required=True),
+    Field("enable", "flag", "enable the user at the end; by default it stays disabled"),
+)
 
 
 class RecreationApi:
@@ -31,17 +43,34 @@ class RecreationApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("POST", f"{V1}/recreate/start",
-                      "Recreate a removed user or folder from a backup, empty and without access; nothing changes if "
-                      "`state` is exists or restored", self._start, REPORT, ADMIN, body=(
-                          *_SUBJECT, Field("as_of", "time", "use the newest snapshot at or before this time"),
-                          Field("snapshot", "text", "the snapshot's id; default: the newest one that contains it"),
-                          Field("dry_run", "flag", "report what would be restored, without changing anything"))),
-            Operation("POST", f"{V1}/recreate/finish",
-                      "Restore the settings of a recreated user or folder, after its files", self._finish, REPORT,
-                      ADMIN, body=(
-                          *_SUBJECT, Field("snapshot", "text", "the snapshot that the start used", required=True),
-                          Field("complete", "flag", "all files were restored; otherwise the restore can be repeated"))),
+            Operation(
+                "POST",
+                f"{V1}/recreate/start",
+                "Recreate a removed user or folder from a backup, empty and without access; nothing changes if "
+                "`state` is exists or restored",
+                self._start,
+                REPORT,
+                ADMIN,
+                body=(
+                    *_SUBJECT,
+                    Field("as_of", "time", "use the newest snapshot at or before this time"),
+                    Field("snapshot", "text", "the snapshot's id; default: the newest one that contains it"),
+                    Field("dry_run", "flag", "report what would be restored, without changing anything"),
+                ),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/recreate/finish",
+                "Restore the settings of a recreated user or folder, after its files",
+                self._finish,
+                REPORT,
+                ADMIN,
+                body=(
+                    *_SUBJECT,
+                    Field("snapshot", "text", "the snapshot that the start used", required=True),
+                    Field("complete", "flag", "all files were restored; otherwise the restore can be repeated"),
+                ),
+            ),
         ]
 
     async def _start(self, call: Call) -> Any:
@@ -64,6 +93,12 @@ def _request(call: Call) -> Request:
 
 
 def _shown(report: Report) -> dict[str, Any]:
-    return {"state": report.state, "snapshot": report.snapshot, "time": iso(report.time_ms) if report.time_ms else "",
-            **asdict(report.survey), "restored": report.restored, "warnings": report.warnings,
-            "enabled": report.is_enabled}
+    return {
+        "state": report.state,
+        "snapshot": report.snapshot,
+        "time": iso(report.time_ms) if report.time_ms else "",
+        **asdict(report.survey),
+        "restored": report.restored,
+        "warnings": report.warnings,
+        "enabled": report.is_enabled,
+    }

@@ -32,8 +32,10 @@ from raftmft.store.contentkeys import ContentKeys, KeyUnknown
 
 MAX_PUTS = 64
 """The number of chunks that are stored concurrently. Small ones then share a sync."""
-FOREIGN_KEY = ("it is encrypted with a key that this cluster does not have, so it was written by another cluster; get "
-               "it with raftmft backup extract")
+FOREIGN_KEY = (
+    "it is encrypted with a key that this cluster does not have, so it was written by another cluster; get "
+    "it with raftmft backup extract"
+)
 
 Chunks = Sequence[tuple[bytes, bytes]]
 """Pairs of an id and a verified chunk in its stored form."""
@@ -69,9 +71,18 @@ class _Batch:
 class ChunkImport:
     """`members` returns the ids of the members that are alive, and `secrets` the keys for stored content."""
 
-    def __init__(self, me: str, machine: Machine, epoch: Epoch, fetcher: Fetcher, coverage: Coverage, in_use: InUse,
-                 locator: ChunkLocator, members: Callable[[], Collection[str]],
-                 secrets: Callable[[], Sequence[bytes]]) -> None:
+    def __init__(
+        self,
+        me: str,
+        machine: Machine,
+        epoch: Epoch,
+        fetcher: Fetcher,
+        coverage: Coverage,
+        in_use: InUse,
+        locator: ChunkLocator,
+        members: Callable[[], Collection[str]],
+        secrets: Callable[[], Sequence[bytes]],
+    ) -> None:
         self._me, self._machine, self._epoch, self._fetcher = me, machine, epoch, fetcher
         self._coverage, self._in_use, self._locator = coverage, in_use, locator
         self._members, self._secrets = members, secrets
@@ -103,6 +114,7 @@ class ChunkImport:
 
         Raises RaftmftError. After a failure or cancellation, the sweep deletes any unreferenced chunks.
         """
+
         async def keep_index(index_id: bytes, index: bytes) -> None:
             used.stored.extend(keys_of(index_id))
             await self._coverage.put(index_id, index, is_index=True)
@@ -122,9 +134,13 @@ class ChunkImport:
                 self._in_use.doubt(used)
                 raise
 
-    async def _batches(self, backup: Backup, files: Files, failed: dict[Path, str],
-                       on_index: Callable[[bytes, bytes], Awaitable[None]] | None = None
-                       ) -> AsyncGenerator[_Batch, None]:
+    async def _batches(
+        self,
+        backup: Backup,
+        files: Files,
+        failed: dict[Path, str],
+        on_index: Callable[[bytes, bytes], Awaitable[None]] | None = None,
+    ) -> AsyncGenerator[_Batch, None]:
         """Yields the data chunks of all files, up to MAX_IDS at a time. Skips the rest of a file that has failed."""
         batch = _Batch()
         for path, content in files.items():
@@ -194,8 +210,9 @@ class ChunkImport:
             errors.update(await backup.download([chunk_id for chunk_id in lengths if chunk_id in lacking], take))
         return errors
 
-    async def _confirm(self, backup: Backup, ids: Sequence[bytes], lengths: Mapping[bytes, int],
-                       errors: dict[bytes, str]) -> None:
+    async def _confirm(
+        self, backup: Backup, ids: Sequence[bytes], lengths: Mapping[bytes, int], errors: dict[bytes, str]
+    ) -> None:
         await self._coverage.ensure_chunks(ids)
         if backup.is_foreign:  # disks from before a restore may have chunks whose key has been lost
             for chunk_id in ids:

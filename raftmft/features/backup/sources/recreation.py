@@ -84,8 +84,11 @@ class Recreation:
         present = await self._lineage(request)
         # A folder that is in use again is completed like any other folder, by a restore of its files.
         if present is not None and present.stage >= (COMPLETE if kind == USER else CONFIGURED):
-            return Report(STATES[present.stage] if present.snapshot else EXISTS, present.snapshot,
-                          is_enabled=self._is_enabled(request))
+            return Report(
+                STATES[present.stage] if present.snapshot else EXISTS,
+                present.snapshot,
+                is_enabled=self._is_enabled(request),
+            )
         if present is not None:
             selection = selection._replace(preferred=present.snapshot)
         async with self._open_source(request.backup, root_path(kind, name), selection) as source:
@@ -93,15 +96,21 @@ class Recreation:
             _check_same(request, present, saved)
             if kind == USER and (current := self._state.machine.users.names.name_of(saved.origin)) not in (None, name):
                 raise Rejected(Code.CONFLICT, not_removed(name, str(current)))
-            report = Report(REMOVED if present is None else STATES[present.stage], source.snapshot.id, source.time_ms,
-                            await source.survey(), warnings=list(source.notes))
+            report = Report(
+                REMOVED if present is None else STATES[present.stage],
+                source.snapshot.id,
+                source.time_ms,
+                await source.survey(),
+                warnings=list(source.notes),
+            )
         self._last = request.backup, report.snapshot, saved
         plan = await self._plan(request, saved, present, report)
         creation = [Change("add", kind, name, {"enabled": False} if kind == USER else {})] if present is None else []
         await run_plan(self._epoch, self._state, [*creation, *plan.steps], request.actor, dry_run=True)
         if present is None and not dry_run:
-            await self._epoch.value(TreeRecreate(kind, name, saved.origin, request.backup, report.snapshot,
-                                                 request.actor))
+            await self._epoch.value(
+                TreeRecreate(kind, name, saved.origin, request.backup, report.snapshot, request.actor)
+            )
         return report
 
     async def finish(self, request: Request, *, is_complete: bool) -> Report:
@@ -111,15 +120,19 @@ class Recreation:
         saved = await self._saved(request)
         present = await self._lineage(request)
         if present is None or not present.snapshot:
-            raise Rejected(Code.CONFLICT, f"the {kind} {name} is not being restored; it may have been removed "
-                                          "meanwhile, so run the command again")
+            raise Rejected(
+                Code.CONFLICT,
+                f"the {kind} {name} is not being restored; it may have been removed "
+                "meanwhile, so run the command again",
+            )
         _check_same(request, present, saved)
         report = Report(STATES[present.stage], snapshot, is_enabled=self._is_enabled(request))
         if present.stage != COMPLETE:
             plan = await self._plan(request, saved, present, report)
             await run_plan(self._epoch, self._state, plan.steps, request.actor)
-            await self._epoch.value(TreeRestored(kind, name, present.tree, is_complete, request.backup, snapshot,
-                                                 request.actor))
+            await self._epoch.value(
+                TreeRestored(kind, name, present.tree, is_complete, request.backup, snapshot, request.actor)
+            )
         return report
 
     async def _lineage(self, request: Request) -> Lineage | None:
@@ -139,9 +152,11 @@ class Recreation:
         async with self._open_source(request.backup, root_path(*request[:2]), request.selection) as source:
             return await source.snapshot.account()
 
-    async def _plan(self, request: Request, saved: SavedAccount, present: Lineage | None,
-                    report: Report) -> AccountPlan:
+    async def _plan(
+        self, request: Request, saved: SavedAccount, present: Lineage | None, report: Report
+    ) -> AccountPlan:
         """Plans the settings, and describes them in `report`."""
+
         def plan_all() -> AccountPlan:
             with open_view(self._state.machine.path) as view:
                 return plan_account(Stored(view), saved, self._keyring.peek, request.actor, now_ms())
@@ -165,5 +180,8 @@ class Recreation:
 
 def _check_same(request: Request, present: Lineage | None, saved: SavedAccount) -> None:
     if present is not None and present.origin != saved.origin:
-        raise Rejected(Code.CONFLICT, f"the {request.kind} {request.name} in this snapshot is not the one whose "
-                                      "restore was started; choose another snapshot, or remove the unfinished one")
+        raise Rejected(
+            Code.CONFLICT,
+            f"the {request.kind} {request.name} in this snapshot is not the one whose "
+            "restore was started; choose another snapshot, or remove the unfinished one",
+        )

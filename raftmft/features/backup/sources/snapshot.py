@@ -1,5 +1,4 @@
-"""A snapshot whose state is loaded in a backup process, as the node uses it (features/backup/tasks/restore_source.py).
-"""
+"""A snapshot whose state is loaded in a backup process, as the node uses it (features/backup/tasks/restore_source.py)."""
 
 from __future__ import annotations
 
@@ -55,8 +54,9 @@ class OpenSnapshot:
     `origin` identifies the user or folder of the path, and `notes` are lines for the administrator.
     """
 
-    def __init__(self, agent: Agent, target: str, path: str, selected: Mapping[str, Any], cluster_id: str,
-                 writer: str) -> None:
+    def __init__(
+        self, agent: Agent, target: str, path: str, selected: Mapping[str, Any], cluster_id: str, writer: str
+    ) -> None:
         self._agent, self.target, self.path, self._writer = agent, target, path, writer
         self.id: str = selected["id"]
         self.time_ms: int = selected["time_ms"]
@@ -76,30 +76,46 @@ class OpenSnapshot:
     async def absent(self, ids: Sequence[bytes]) -> Mapping[bytes, str]:
         """Returns one line for each chunk that the target does not have, without downloading any."""
         found = await self._agent.call(f"{_TASKS}:absent", {"ids": list(ids)})
-        return dict.fromkeys(found, f"some of its content is missing from the backup {self.target}; run raftmft backup "
-                                    f"verify {self.target}, or choose another snapshot or target")
+        return dict.fromkeys(
+            found,
+            f"some of its content is missing from the backup {self.target}; run raftmft backup "
+            f"verify {self.target}, or choose another snapshot or target",
+        )
 
     async def download(self, ids: Sequence[bytes], take: Callable[[Chunks], Awaitable[None]]) -> Mapping[bytes, str]:
         """Passes the chunks to `take`, a few MiB at a time. Returns one line for each that could not be read."""
-        return dict(await self._agent.call(f"{_TASKS}:download", {"ids": list(ids), "writer": self._writer},
-                                           {"take": take}))
+        return dict(
+            await self._agent.call(f"{_TASKS}:download", {"ids": list(ids), "writer": self._writer}, {"take": take})
+        )
 
 
 @asynccontextmanager
-async def open_snapshot(access: TargetAccess, machine: Machine, target: str, path: str,
-                        selection: Selection) -> AsyncIterator[OpenSnapshot]:
+async def open_snapshot(
+    access: TargetAccess, machine: Machine, target: str, path: str, selection: Selection
+) -> AsyncIterator[OpenSnapshot]:
     """Loads the selected snapshot for the duration of a block. Raises Rejected if it does not contain `path`."""
     kind, name = owner_of(path)
     names = names_in_tree(path)
     path = root_path(kind, name) + (path_text(names) if names else "")
     writer = "" if machine.settings.is_paused else machine.settings.cluster_id
     account_names, present = machine.users.names, lineage_of(machine.catalog, kind, name)
-    renames = account_names.renames() if kind != USER else [
-        (one.name, present.origin, name) for one in account_names.former(name) if present]
+    renames = (
+        account_names.renames()
+        if kind != USER
+        else [(one.name, present.origin, name) for one in account_names.former(name) if present]
+    )
     async with access.open(target) as agent:
-        selected = await agent.call(f"{_TASKS}:select", {
-            "target": target, "path": path, "names": names, "writer": writer, "renames": renames,
-            **selection._asdict()})
+        selected = await agent.call(
+            f"{_TASKS}:select",
+            {
+                "target": target,
+                "path": path,
+                "names": names,
+                "writer": writer,
+                "renames": renames,
+                **selection._asdict(),
+            },
+        )
         if isinstance(selected, str):
             raise Rejected(Code.NOT_FOUND, selected)
         yield OpenSnapshot(agent, target, path, selected, machine.settings.cluster_id, writer)

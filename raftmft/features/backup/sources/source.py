@@ -58,11 +58,27 @@ class BackupSource:
         entries, makers = await self.snapshot.next_entries(PAGE if self._is_recursive else 1)
         if self.snapshot.is_foreign:
             await self._check_key(entries)
-        uids = {uid: present.tree for uid, name, origin in makers for holder in self._machine.users.names.holders(name)
-                if (present := lineage_of(self._machine.catalog, USER, holder)) and present.origin == origin}
-        return [Wanted(one.path, one.kind, one.mode, one.mtime, uids.get(one.maker, 0), one.content.size, one.digest,
-                       one.content if one.kind == FILE and not one.content.problem() else None, one.target,
-                       0 if self.snapshot.is_foreign else one.version) for one in entries]
+        uids = {
+            uid: present.tree
+            for uid, name, origin in makers
+            for holder in self._machine.users.names.holders(name)
+            if (present := lineage_of(self._machine.catalog, USER, holder)) and present.origin == origin
+        }
+        return [
+            Wanted(
+                one.path,
+                one.kind,
+                one.mode,
+                one.mtime,
+                uids.get(one.maker, 0),
+                one.content.size,
+                one.digest,
+                one.content if one.kind == FILE and not one.content.problem() else None,
+                one.target,
+                0 if self.snapshot.is_foreign else one.version,
+            )
+            for one in entries
+        ]
 
     async def missing(self, files: Sequence[Wanted]) -> Mapping[Path, str]:
         """Returns one line for each file with a chunk that neither the cluster nor the target has."""
@@ -98,9 +114,12 @@ class BackupSource:
             return
         self._checked_version = newest.version
         if not await self._chunks.has_key(self.snapshot, newest.content):
-            raise Rejected(Code.CONFLICT, f"snapshot {self.snapshot.id} was made by another cluster, and this cluster "
-                                          "does not have the key of its files; choose an earlier snapshot with "
-                                          "--as-of, or get the files with raftmft backup extract")
+            raise Rejected(
+                Code.CONFLICT,
+                f"snapshot {self.snapshot.id} was made by another cluster, and this cluster "
+                "does not have the key of its files; choose an earlier snapshot with "
+                "--as-of, or get the files with raftmft backup extract",
+            )
 
 
 class BackupSources:
@@ -123,16 +142,20 @@ class BackupSources:
         kind, name = owner_of(request.path)
         if not request.to and not self._machine.catalog.has(kind, name):
             if kind == USER and (new := self._machine.users.names.renamed_to(name)):
-                raise Rejected(Code.NOT_FOUND, f"the user {name} was renamed; begin the path with /{new}, also for "
-                                               "older snapshots")
+                raise Rejected(
+                    Code.NOT_FOUND, f"the user {name} was renamed; begin the path with /{new}, also for older snapshots"
+                )
             raise Rejected(Code.NOT_FOUND, _removed(kind, name, request.backup))
         selection = Selection(request.time_ms, request.snapshot)
         async with self._open_snapshot(request.backup, request.path, selection) as snapshot:
             present = lineage_of(self._machine.catalog, kind, name)
             if present is not None and not request.to and present.origin != snapshot.origin:
-                raise Rejected(Code.CONFLICT, f"the {kind} {name} in snapshot {snapshot.id} is a different {kind} that "
-                                              "had the same name; to restore its files anyway, give their destination "
-                                              "with --to")
+                raise Rejected(
+                    Code.CONFLICT,
+                    f"the {kind} {name} in snapshot {snapshot.id} is a different {kind} that "
+                    "had the same name; to restore its files anyway, give their destination "
+                    "with --to",
+                )
             yield BackupSource(snapshot, self._machine, self._chunks, is_recursive=request.is_recursive)
 
 
@@ -142,5 +165,7 @@ def _contents(files: Sequence[Wanted]) -> dict[Path, Manifest]:
 
 def _removed(kind: str, name: str, target: str) -> str:
     command = f"user restore {name}" if kind == USER else f"file restore {root_path(kind, name)} --all"
-    return (f"there is no {kind} {name}; to bring it back with all its files, run raftmft {command} --from {target}, "
-            "or give another destination with --to")
+    return (
+        f"there is no {kind} {name}; to bring it back with all its files, run raftmft {command} --from {target}, "
+        "or give another destination with --to"
+    )

@@ -32,8 +32,12 @@ class ContentList:
     chunk can be reported several times.
     """
 
-    def __init__(self, draft: SnapshotDraft, read_index: Callable[[bytes], bytes | None],
-                 on_lacking: Callable[[list[tuple[bytes, int, bool]]], None]) -> None:
+    def __init__(
+        self,
+        draft: SnapshotDraft,
+        read_index: Callable[[bytes], bytes | None],
+        on_lacking: Callable[[list[tuple[bytes, int, bool]]], None],
+    ) -> None:
         self._draft, self._read_index, self._on_lacking = draft, read_index, on_lacking
         self.unreadable: list[bytes] = []
         self._sizes: dict[bytes, int] = {}  # of the chunks in the current piece
@@ -65,7 +69,7 @@ class ContentList:
         """Adds the section that begins after a position. Returns its last position, or None for the final section."""
         if stamps is not None and (known := self._draft.facts.get(key)) is not None:
             end, stamp, chunks = _SECTION.unpack_from(known)
-            if stamp == stamps.between(after, end) and self._draft.reuse_contents(known[_SECTION.size:], chunks):
+            if stamp == stamps.between(after, end) and self._draft.reuse_contents(known[_SECTION.size :], chunks):
                 return int(end)
         self._piece_ids, self._chunks = [], 0
         unreadable = len(self.unreadable)

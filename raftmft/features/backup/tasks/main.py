@@ -66,16 +66,29 @@ class Server:
             self._link.send(messages.ERROR, call, str(error))
         except sqlite3.Error as error:
             log_sql_error(error, "the backup process")
-            self._link.send(messages.ERROR, call, describe(
-                error, "a database of the backup process",
-                if_disk="check the disk and the free space of the data directory"))
+            self._link.send(
+                messages.ERROR,
+                call,
+                describe(
+                    error,
+                    "a database of the backup process",
+                    if_disk="check the disk and the free space of the data directory",
+                ),
+            )
         except OSError as error:
-            self._link.send(messages.ERROR, call, f"the backup process cannot use its files ({error}); check the disk "
-                                                  "and the free space of the data directory")
+            self._link.send(
+                messages.ERROR,
+                call,
+                f"the backup process cannot use its files ({error}); check the disk "
+                "and the free space of the data directory",
+            )
         except Exception as error:
             traceback.print_exc()
-            self._link.send(messages.ERROR, call, f"internal error in the backup process ({type(error).__name__}); see "
-                                                  "the node's standard error")
+            self._link.send(
+                messages.ERROR,
+                call,
+                f"internal error in the backup process ({type(error).__name__}); see the node's standard error",
+            )
         finally:
             self._calls.discard(call)
 
@@ -98,8 +111,12 @@ class Server:
             time.sleep(setup["stall_s"])
             is_idle = activity == (pacer.total_bytes, self._begun) and time.process_time() - cpu_s < MIN_WORK_S
             if self._calls and not self._questions and is_idle:
-                self._link.send(messages.ERROR, 0, f"{setup['location'][0]} has not responded for {setup['stall_s']:g} "
-                                                   "s; check the target and the connection to it")
+                self._link.send(
+                    messages.ERROR,
+                    0,
+                    f"{setup['location'][0]} has not responded for {setup['stall_s']:g} "
+                    "s; check the target and the connection to it",
+                )
                 os._exit(1)
 
 

@@ -26,8 +26,14 @@ def initialize(task: Task, passphrase: str, cluster: str, cluster_id: str, take_
 def claim(task: Task, name: str, cluster: str, cluster_id: str, predecessor: str, take_over: bool = False) -> None:
     """Checks that the location has the target's repository, and that this cluster owns it or may claim it."""
     task.repository.check_identity()
-    _claim(task.repository, cluster, cluster_id, predecessor, take_over,
-           f"run raftmft backup target set {name} --take-over")
+    _claim(
+        task.repository,
+        cluster,
+        cluster_id,
+        predecessor,
+        take_over,
+        f"run raftmft backup target set {name} --take-over",
+    )
 
 
 def check(task: Task) -> None:
@@ -35,16 +41,24 @@ def check(task: Task) -> None:
     task.repository.check_identity()
 
 
-def change_passphrase(task: Task, old: str, new: str, name: str, cluster: str, cluster_id: str,
-                      predecessor: str) -> tuple[bytes, bool]:
+def change_passphrase(
+    task: Task, old: str, new: str, name: str, cluster: str, cluster_id: str, predecessor: str
+) -> tuple[bytes, bool]:
     """Returns the cluster's new keys, and whether the location is known to keep the old config as a version.
 
     The callback "begin" is called once a passphrase has been accepted, and before anything is written.
     """
+
     def before_writing() -> None:
         task.ask("begin")
-        _claim(task.repository, cluster, cluster_id, predecessor, False,
-               f"run raftmft backup target set {name} --take-over")
+        _claim(
+            task.repository,
+            cluster,
+            cluster_id,
+            predecessor,
+            False,
+            f"run raftmft backup target set {name} --take-over",
+        )
 
     changed = configs.change_passphrase(task.storage, task.repository.keys, old, new, before_writing)
     return changed.for_cluster(), getattr(task.storage, "keeps_versions", False)
@@ -55,12 +69,15 @@ def _claim(repository: Repository, cluster: str, cluster_id: str, predecessor: s
         owner = repository.owner()
     except ObjectDamaged:
         if not take_over and not repository.has_claimed_last(cluster_id):
-            raise NotOwner(f"the record of who owns {repository} is damaged; if no other cluster uses it, {how}"
-                           ) from None
+            raise NotOwner(
+                f"the record of who owns {repository} is damaged; if no other cluster uses it, {how}"
+            ) from None
         owner = None
     if owner is not None and owner.cluster_id == cluster_id:
         return
     if owner is not None and owner.cluster_id != predecessor and not take_over:
-        raise NotOwner(f"{repository} belongs to another cluster ({clipped(owner.cluster, 64)}, id "
-                       f"{clipped(owner.cluster_id, 64)}); use a separate location or, if that cluster is gone, {how}")
+        raise NotOwner(
+            f"{repository} belongs to another cluster ({clipped(owner.cluster, 64)}, id "
+            f"{clipped(owner.cluster_id, 64)}); use a separate location or, if that cluster is gone, {how}"
+        )
     repository.claim(cluster, cluster_id)

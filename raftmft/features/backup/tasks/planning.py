@@ -56,12 +56,15 @@ class Plan:
         self._lock = threading.Lock()
         database.discard(str(task.scratch / "plan.db"))
         self._db = sqlite3.connect(task.scratch / "plan.db", check_same_thread=False)
-        self._db.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; "
-                               "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER, "
-                               "is_current INTEGER)")
+        self._db.executescript(
+            "PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; "
+            "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER, "
+            "is_current INTEGER)"
+        )
 
     def list_contents(self, task: Task, state: Path, term: int, deadline_s: float = math.inf) -> None:
         """Finds the lacking chunks of a state that does not change. Raises _PinExpired after the monotonic deadline."""
+
         def check_deadline() -> None:
             if time.monotonic() > deadline_s:
                 raise _PinExpired
@@ -74,8 +77,11 @@ class Plan:
         def add(lacking: list[tuple[bytes, int, bool]]) -> None:
             check_deadline()
             with self._lock:
-                self._db.executemany("INSERT INTO lacking (id, size, is_current) VALUES (?, ?, ?) ON CONFLICT (id) "
-                                     "DO UPDATE SET is_current = 1 WHERE excluded.is_current", lacking)
+                self._db.executemany(
+                    "INSERT INTO lacking (id, size, is_current) VALUES (?, ?, ?) ON CONFLICT (id) "
+                    "DO UPDATE SET is_current = 1 WHERE excluded.is_current",
+                    lacking,
+                )
 
         contents = ContentList(self.draft, read_index, add)
         with closing(sqlite3.connect(f"{state.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as reader:
@@ -112,8 +118,15 @@ def _new_plan(task: Task) -> Plan:
     return made
 
 
-def read_state(task: Task, path: str, block_ids: bytes, term: int, *, min_pinned_s: float = MIN_PINNED_S,
-               copy_bytes_s: float = COPY_BYTES_S) -> list[int]:
+def read_state(
+    task: Task,
+    path: str,
+    block_ids: bytes,
+    term: int,
+    *,
+    min_pinned_s: float = MIN_PINNED_S,
+    copy_bytes_s: float = COPY_BYTES_S,
+) -> list[int]:
     """Takes all that the run needs from the pinned checkpoint. Returns its damaged blocks, if it has met any.
 
     The callback "chunk" returns a chunk, or None if no member has it.
@@ -138,8 +151,11 @@ def read_state(task: Task, path: str, block_ids: bytes, term: int, *, min_pinned
 
 def _damaged_blocks(state: Path, block_ids: bytes) -> list[int]:
     with open(state, "rb") as file:
-        return [number for number, block_id in enumerate(split_ids(block_ids))
-                if blake3(file.read(STATE_BLOCK_BYTES)).digest() != block_id]
+        return [
+            number
+            for number, block_id in enumerate(split_ids(block_ids))
+            if blake3(file.read(STATE_BLOCK_BYTES)).digest() != block_id
+        ]
 
 
 def plan(task: Task, term: int) -> dict[str, Any]:
@@ -156,26 +172,49 @@ def _info(reader: sqlite3.Connection, term: int) -> SnapshotInfo:
     settings = Settings(state)
     (users,) = reader.execute("SELECT count(*) FROM users").fetchone()
     files, file_bytes = Catalog(state, settings).totals()
-    return SnapshotInfo(state.now_ms, settings.cluster, settings.cluster_id, state.applied, term, settings.level, users,
-                        files, file_bytes, audit.count, audit.head, settings.key)
+    return SnapshotInfo(
+        state.now_ms,
+        settings.cluster,
+        settings.cluster_id,
+        state.applied,
+        term,
+        settings.level,
+        users,
+        files,
+        file_bytes,
+        audit.count,
+        audit.head,
+        settings.key,
+    )
 
 
 def page(task: Task, after: int, limit: int) -> list[Any]:
     """Returns (id, size) of the lacking chunks that follow the first `after`, in the order of their files."""
-    rows: list[Any] = task.shared[PLAN].rows("SELECT id, size FROM lacking WHERE number > ? ORDER BY number LIMIT ?",
-                                             after, limit)
+    rows: list[Any] = task.shared[PLAN].rows(
+        "SELECT id, size FROM lacking WHERE number > ? ORDER BY number LIMIT ?", after, limit
+    )
     return rows
 
 
 def needed(task: Task, prefixes: list[bytes]) -> list[bytes]:
     """Returns those of `prefixes` with which the id of a lacking chunk begins."""
     made: Plan = task.shared[PLAN]
-    return [prefix for prefix in prefixes if made.rows(
-        "SELECT 1 FROM lacking WHERE id BETWEEN ? AND ?", prefix, prefix.ljust(ID_SIZE, b"\xff"))]
+    return [
+        prefix
+        for prefix in prefixes
+        if made.rows("SELECT 1 FROM lacking WHERE id BETWEEN ? AND ?", prefix, prefix.ljust(ID_SIZE, b"\xff"))
+    ]
 
 
-def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bool,
-           bytes_per_s: int, clock_ms: int = 0, host: dict[str, str] | None = None) -> dict[str, Any] | None:
+def commit(
+    task: Task,
+    cluster_key: bytes,
+    missing: list[bytes],
+    is_last_try: bool,
+    bytes_per_s: int,
+    clock_ms: int = 0,
+    host: dict[str, str] | None = None,
+) -> dict[str, Any] | None:
     """Stores the state, and saves the snapshot. `missing` are the chunks that no member could supply.
 
     Unless this is the last try, nothing is saved and None is returned if the snapshot would not be good. If no current
@@ -184,8 +223,9 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     made: Plan = task.shared[PLAN]
     info = made.info
     missing = [*missing, *made.unreadable]
-    is_dispensable = missing and all(made.rows("SELECT 1 FROM lacking WHERE id = ? AND NOT is_current", chunk_id)
-                                     for chunk_id in missing)
+    is_dispensable = missing and all(
+        made.rows("SELECT 1 FROM lacking WHERE id = ? AND NOT is_current", chunk_id) for chunk_id in missing
+    )
     lost = task.ask("lost", missing) if is_dispensable else None
     if missing and lost is None and not is_last_try:
         return None
@@ -193,15 +233,25 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     if made.copy is not None:
         made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
-        snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors,
-                                     host=host, lost=lost)
+        snapshot = made.draft.commit(
+            info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors, host=host, lost=lost
+        )
     except ContentLacking as error:
         if isinstance(error, DamageFound):
             upkeep.report(task, error.lines)
         if is_last_try:
             raise
         return None
-    return {"snapshot": snapshot.id, "time_ms": snapshot.clock_ms, "index": info.index, "users": info.users,
-            "files": info.files, "file_bytes": info.file_bytes, "audit_head": info.audit_head,
-            "missing_chunks": snapshot.missing, "lost_chunks": snapshot.lost, "loss": loss_text(snapshot),
-            "state_bytes": made.draft.written_bytes}
+    return {
+        "snapshot": snapshot.id,
+        "time_ms": snapshot.clock_ms,
+        "index": info.index,
+        "users": info.users,
+        "files": info.files,
+        "file_bytes": info.file_bytes,
+        "audit_head": info.audit_head,
+        "missing_chunks": snapshot.missing,
+        "lost_chunks": snapshot.lost,
+        "loss": loss_text(snapshot),
+        "state_bytes": made.draft.written_bytes,
+    }

@@ -30,8 +30,10 @@ def require_snapshot(task: Task, snapshot: str) -> None:
     """Raises RaftmftError unless the target has the snapshot."""
     task.repository.check_identity()
     if snapshot not in snapshot_ids(task.repository):
-        raise RaftmftError(f"{task.repository} does not have the snapshot {snapshot}, which is being restored; give a "
-                           "target with a copy of that backup")
+        raise RaftmftError(
+            f"{task.repository} does not have the snapshot {snapshot}, which is being restored; give a "
+            "target with a copy of that backup"
+        )
 
 
 def read(task: Task, chunk_id: bytes) -> bytes:
@@ -44,8 +46,9 @@ def listed(task: Task, ids: list[bytes]) -> list[bytes]:
     return list({place.id for place in task.repository.catalog.use(lambda cache: cache.places(ids))})
 
 
-def copy(task: Task, ids: list[bytes], writer: str, segment_bytes: int, reserve_bytes: int,
-         snapshot: str) -> dict[str, Any]:
+def copy(
+    task: Task, ids: list[bytes], writer: str, segment_bytes: int, reserve_bytes: int, snapshot: str
+) -> dict[str, Any]:
     """Writes chunks to new segments of the node's chunk store, and has the node adopt each one once it is durable.
 
     The result lists the chunks that the backup has lost as `missing`, except those that the cluster had lost before

@@ -50,8 +50,17 @@ class _Loaded:
     directories: RenamedDirectories
 
 
-def select(task: Task, target: str, path: str, names: list[bytes], time_ms: int | None, snapshot: str,
-           preferred: str, writer: str, renames: Sequence[Rename] = ()) -> dict[str, Any] | str:
+def select(
+    task: Task,
+    target: str,
+    path: str,
+    names: list[bytes],
+    time_ms: int | None,
+    snapshot: str,
+    preferred: str,
+    writer: str,
+    renames: Sequence[Rename] = (),
+) -> dict[str, Any] | str:
     """Loads the snapshot that a Selection describes, and returns its description, or else why there is none.
 
     `names` are the names of `path` within its home or folder. For `writer`, see `retire_suspects`.
@@ -71,8 +80,13 @@ def select(task: Task, target: str, path: str, names: list[bytes], time_ms: int 
     is_empty = loaded.top.kind == DIRECTORY and next(loaded.trees.children(loaded.top), None) is None
     if is_empty:
         notes.append(f"{clipped(path)} is empty in this snapshot; to select an earlier one, give --as-of TIME")
-    return {"id": chosen.id, "time_ms": chosen.info.time_ms, "cluster_id": chosen.info.cluster_id,
-            "origin": loaded.lineage.origin, "notes": notes}
+    return {
+        "id": chosen.id,
+        "time_ms": chosen.info.time_ms,
+        "cluster_id": chosen.info.cluster_id,
+        "origin": loaded.lineage.origin,
+        "notes": notes,
+    }
 
 
 def account(task: Task) -> Any:
@@ -88,12 +102,29 @@ def next_entries(task: Task, limit: int) -> Any:
     """Returns the fields of the next SavedEntry objects, and (uid, name, origin) of those makers that still existed."""
     loaded: _Loaded = task.shared[__name__]
     page, depth = list(islice(loaded.entries, limit)), len(loaded.top.path)
-    makers = [(uid, name, lineage.origin) for uid in {entry.maker for entry in page}
-              for name, in loaded.catalog.rows("SELECT name FROM users WHERE uid = ?", uid)
-              if (lineage := lineage_of(loaded.catalog, USER, name)) is not None]
+    makers = [
+        (uid, name, lineage.origin)
+        for uid in {entry.maker for entry in page}
+        for (name,) in loaded.catalog.rows("SELECT name FROM users WHERE uid = ?", uid)
+        if (lineage := lineage_of(loaded.catalog, USER, name)) is not None
+    ]
     current = loaded.directories.current
-    return [(current(entry.path)[depth:], entry.kind, entry.mode, entry.mtime, entry.maker, entry.version, entry.digest,
-             entry.target, entry.manifest.size, entry.manifest.depth, entry.manifest.ids) for entry in page], makers
+    return [
+        (
+            current(entry.path)[depth:],
+            entry.kind,
+            entry.mode,
+            entry.mtime,
+            entry.maker,
+            entry.version,
+            entry.digest,
+            entry.target,
+            entry.manifest.size,
+            entry.manifest.depth,
+            entry.manifest.ids,
+        )
+        for entry in page
+    ], makers
 
 
 def absent(task: Task, ids: list[bytes]) -> list[bytes]:
@@ -119,8 +150,16 @@ def download(task: Task, ids: list[bytes], writer: str) -> list[tuple[bytes, str
     return errors
 
 
-def _search(task: Task, target: str, path: str, names: Sequence[bytes], time_ms: int | None, snapshot: str,
-            preferred: str, renames: Sequence[Rename]) -> _Loaded:
+def _search(
+    task: Task,
+    target: str,
+    path: str,
+    names: Sequence[bytes],
+    time_ms: int | None,
+    snapshot: str,
+    preferred: str,
+    renames: Sequence[Rename],
+) -> _Loaded:
     """Raises NoSnapshot. A snapshot that cannot be read ends the search, because it may have had the path."""
     repository = task.repository
     ids = snapshot_ids(repository)
@@ -129,8 +168,10 @@ def _search(task: Task, target: str, path: str, names: Sequence[bytes], time_ms:
     if snapshot or time_ms is not None or not ids:
         chosen = select_snapshot(repository, as_of_ms=time_ms, snapshot_id=snapshot or None, incomplete=True)
         if (loaded := _load(task, chosen, ids, path, names, renames)) is None:
-            raise NoSnapshot(f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; check the "
-                             f"path, or choose another snapshot from raftmft backup list {target}")
+            raise NoSnapshot(
+                f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; check the "
+                f"path, or choose another snapshot from raftmft backup list {target}"
+            )
         return loaded
     searched = ids[::-1][:MAX_SEARCHED]
     for snapshot_id in searched:
@@ -141,18 +182,24 @@ def _search(task: Task, target: str, path: str, names: Sequence[bytes], time_ms:
         if loaded is not None:
             loaded.trees.close()
     if len(searched) < len(ids):
-        raise NoSnapshot(f"{clipped(path)} is not in the newest {len(searched)} snapshots of {target}; check the path, "
-                         "or select an older snapshot with --as-of TIME")
-    raise NoSnapshot(f"{clipped(path)} is in no snapshot of {target} ({len(ids)} searched); check the name and the "
-                     "target")
+        raise NoSnapshot(
+            f"{clipped(path)} is not in the newest {len(searched)} snapshots of {target}; check the path, "
+            "or select an older snapshot with --as-of TIME"
+        )
+    raise NoSnapshot(
+        f"{clipped(path)} is in no snapshot of {target} ({len(ids)} searched); check the name and the target"
+    )
 
 
-def _load(task: Task, snapshot: Snapshot, ids: list[str], path: str, names: Sequence[bytes],
-          renames: Sequence[Rename]) -> _Loaded | None:
+def _load(
+    task: Task, snapshot: Snapshot, ids: list[str], path: str, names: Sequence[bytes], renames: Sequence[Rename]
+) -> _Loaded | None:
     """Replaces the loaded state with that of `snapshot`. Returns None if it does not contain the path."""
     if snapshot.info.level > CURRENT.newest:
-        raise RaftmftError(f"snapshot {snapshot.id} was made by a newer version of raftmft; upgrade this cluster, or "
-                           "choose an earlier snapshot")
+        raise RaftmftError(
+            f"snapshot {snapshot.id} was made by a newer version of raftmft; upgrade this cluster, or "
+            "choose an earlier snapshot"
+        )
     file = task.scratch / "state.db"
     try:
         load_state(task.repository, snapshot, file)
@@ -167,13 +214,20 @@ def _load(task: Task, snapshot: Snapshot, ids: list[str], path: str, names: Sequ
         settings = Settings(state)
         catalog = Catalog(state, settings)
         if owner[0] == USER:
-            owner = next(((USER, name) for name, origin, _ in renames
-                          if (found := lineage_of(catalog, USER, name)) and found.origin == origin), owner)
+            owner = next(
+                (
+                    (USER, name)
+                    for name, origin, _ in renames
+                    if (found := lineage_of(catalog, USER, name)) and found.origin == origin
+                ),
+                owner,
+            )
         directories = RenamedDirectories(catalog, owner[1], () if owner[0] == USER else renames)
         saved = directories.saved(names)
         tree, lineage = trees.tree(root_path(*owner)[1:]), lineage_of(catalog, *owner)
         if tree is None or lineage is None or saved is None or (top := trees.lookup(tree, saved)) is None:
             return None
         cleanup.pop_all()
-        return _Loaded(snapshot, trees, catalog, Policies(state, settings), path, lineage, top, trees.walk(top),
-                       directories)
+        return _Loaded(
+            snapshot, trees, catalog, Policies(state, settings), path, lineage, top, trees.walk(top), directories
+        )

@@ -42,13 +42,29 @@ def read_account(catalog: Catalog, policies: Policies, kind: str, name: str) -> 
     # During an upgrade, an older member may restore the account, and it would reject a field that it does not know.
     fields = {field: value for field, value in fields.items() if TERMS[field].level <= catalog.level}
     policy = policies.get(lineage.tree)
-    holds = [hold for hold, in policies.rows("SELECT name FROM holds WHERE tree = ? ORDER BY name", lineage.tree)]
+    holds = [hold for (hold,) in policies.rows("SELECT name FROM holds WHERE tree = ? ORDER BY name", lineage.tree)]
     seeds = catalog.rows("SELECT sealed FROM totp WHERE uid = ?", lineage.tree)
     grants = catalog.grants_of(name) if kind == FOLDER else []
-    others = ({(FOLDER, grant["folder"]) for grant in fields["grants"]} if kind == USER else
-              {(USER, grant["name"]) for grant in grants if grant["kind"] == USER})
+    others = (
+        {(FOLDER, grant["folder"]) for grant in fields["grants"]}
+        if kind == USER
+        else {(USER, grant["name"]) for grant in grants if grant["kind"] == USER}
+    )
     origins = [[other[1], found.origin] for other in sorted(others) if (found := lineage_of(catalog, *other))]
-    shared_keys = catalog.rows("SELECT fingerprint, name FROM user_keys JOIN users USING (uid) WHERE uid <> ?1 AND "
-                               "fingerprint IN (SELECT fingerprint FROM user_keys WHERE uid = ?1)", lineage.tree)
-    return SavedAccount(kind, name, lineage.origin, fields, dict(OFF) if policy is None else policy.terms, holds,
-                        seeds[0][0] if seeds else b"", grants, origins, [list(row) for row in shared_keys])
+    shared_keys = catalog.rows(
+        "SELECT fingerprint, name FROM user_keys JOIN users USING (uid) WHERE uid <> ?1 AND "
+        "fingerprint IN (SELECT fingerprint FROM user_keys WHERE uid = ?1)",
+        lineage.tree,
+    )
+    return SavedAccount(
+        kind,
+        name,
+        lineage.origin,
+        fields,
+        dict(OFF) if policy is None else policy.terms,
+        holds,
+        seeds[0][0] if seeds else b"",
+        grants,
+        origins,
+        [list(row) for row in shared_keys],
+    )

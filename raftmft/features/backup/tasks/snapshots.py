@@ -23,9 +23,19 @@ def listing(task: Task, newest: int, damaged: list[str], cluster_id: str, ancest
     return reports.listing(task.repository, newest, damaged, History(cluster_id, ancestors))
 
 
-def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster_id: str, dry_run: bool,
-                 forget: list[str], spared: list[str], now_ms: int, incremental: bool, ancestors: dict[str, int],
-                 forget_diverged: bool) -> dict[str, Any]:
+def prune_target(
+    task: Task,
+    keep: dict[str, int],
+    protected: list[str],
+    cluster_id: str,
+    dry_run: bool,
+    forget: list[str],
+    spared: list[str],
+    now_ms: int,
+    incremental: bool,
+    ancestors: dict[str, int],
+    forget_diverged: bool,
+) -> dict[str, Any]:
     """Prunes the repository. The callback "fence" raises unless this process still performs the job.
 
     The snapshots in `spared` are protected too, unless `forget` names them.
@@ -33,10 +43,22 @@ def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster
     if spared:
         ids = snapshot_ids(task.repository)
         protected = [*protected, *set(spared) - {matching_id(task.repository, ids, given) for given in forget}]
-    return reports.of_prune(prune(task.repository, Keep(**keep), protected=protected, dry_run=dry_run, forget=forget,
-                                  cluster_id=cluster_id, now_ms=now_ms, fence=lambda: task.ask("fence"),
-                                  progress=task.progress, incremental=incremental, ancestors=ancestors,
-                                  forget_diverged=forget_diverged))
+    return reports.of_prune(
+        prune(
+            task.repository,
+            Keep(**keep),
+            protected=protected,
+            dry_run=dry_run,
+            forget=forget,
+            cluster_id=cluster_id,
+            now_ms=now_ms,
+            fence=lambda: task.ask("fence"),
+            progress=task.progress,
+            incremental=incremental,
+            ancestors=ancestors,
+            forget_diverged=forget_diverged,
+        )
+    )
 
 
 def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict[str, Any]:
@@ -51,12 +73,15 @@ def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict
     with suppress(ObjectDamaged):  # The verification reports that.
         may_retire = (owner := repository.owner()) is not None and owner.cluster_id == writer
     ids = snapshot_ids(repository)
-    report = verify(repository, read_share=read_percent / 100, may_retire=may_retire, progress=task.progress,
-                    expected=[good] if good else [],
-                    on_damage=lambda problem, suspects: task.ask("damage", problem, suspects[-MAX_DAMAGED:],
-                                                                 good in suspects))
+    report = verify(
+        repository,
+        read_share=read_percent / 100,
+        may_retire=may_retire,
+        progress=task.progress,
+        expected=[good] if good else [],
+        on_damage=lambda problem, suspects: task.ask("damage", problem, suspects[-MAX_DAMAGED:], good in suspects),
+    )
     intact = sorted(set(ids) - {*report.affected, *report.incomplete})
     newest = latest_id(repository, intact) if intact else ""
     good_ms = read_snapshot(repository, newest).clock_ms if newest else 0
-    return {**reports.of_verification(report), "good": (newest, good_ms),
-            "damaged": report.affected[-MAX_DAMAGED:]}
+    return {**reports.of_verification(report), "good": (newest, good_ms), "damaged": report.affected[-MAX_DAMAGED:]}

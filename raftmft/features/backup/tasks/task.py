@@ -54,17 +54,24 @@ class Workspace:
         """Returns the backend of the location."""
         with self._lock:
             if self._storage is None:
-                self._storage = open_storage(Location(*self.setup["location"]), pace=self.pacer,
-                                             resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)),
-                                             issue=lambda *values: Credentials(*self.ask(0, QUESTION, *values)))
+                self._storage = open_storage(
+                    Location(*self.setup["location"]),
+                    pace=self.pacer,
+                    resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)),
+                    issue=lambda *values: Credentials(*self.ask(0, QUESTION, *values)),
+                )
             return self._storage
 
     def repository(self) -> Repository:
         """Returns the repository at the location."""
         with self._lock:
             if self._repository is None:
-                self._repository = Repository(self.storage(), RepositoryKeys.from_cluster(self.setup["keys"]),
-                                              Path(self.setup["cache"]), append_only=self.setup["append_only"])
+                self._repository = Repository(
+                    self.storage(),
+                    RepositoryKeys.from_cluster(self.setup["keys"]),
+                    Path(self.setup["cache"]),
+                    append_only=self.setup["append_only"],
+                )
             return self._repository
 
 

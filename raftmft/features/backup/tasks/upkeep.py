@@ -37,17 +37,28 @@ def report(task: Task, lines: list[str]) -> None:
         task.ask("found", reports.bounded(lines))
 
 
-def read_due(task: Task, since_ms: int, now_ms: int, period_s: int, limit_s: float | None,
-             known: list[str]) -> dict[str, Any]:
+def read_due(
+    task: Task, since_ms: int, now_ms: int, period_s: int, limit_s: float | None, known: list[str]
+) -> dict[str, Any]:
     """Reads what is due for at most about `limit_s`, and retires damaged packs. `known` are the damaged snapshots."""
     began_s = time.monotonic()
-    share = read_share(task.repository, since_ms, now_ms, 1000 * period_s, progress=task.progress,
-                       may_continue=lambda: limit_s is None or time.monotonic() - began_s < limit_s)
+    share = read_share(
+        task.repository,
+        since_ms,
+        now_ms,
+        1000 * period_s,
+        progress=task.progress,
+        may_continue=lambda: limit_s is None or time.monotonic() - began_s < limit_s,
+    )
     report(task, damage.retire_damaged(task.repository, share.damaged))
     if set(share.unreadable).difference(known):
         _remember(task.repository, _UNKNOWN)
-    return {"until_ms": share.until_ms, "read_bytes": share.read_bytes, "damaged": len(share.damaged),
-            "error": share.error}
+    return {
+        "until_ms": share.until_ms,
+        "read_bytes": share.read_bytes,
+        "damaged": len(share.damaged),
+        "error": share.error,
+    }
 
 
 def needs_verification(task: Task, known: list[str], is_complete: bool) -> bool:
@@ -75,8 +86,11 @@ def retire_suspects(task: Task, writer: str) -> None:
 
 def _signs(repository: Repository, known: list[str], is_complete: bool) -> bytes | None:
     """Returns a hash of the unusable packs, differing configs and damaged snapshots, or None if there are none."""
-    unusable = repository.catalog.use(lambda cache: cache.db.execute(
-        "SELECT name, size FROM listed WHERE number NOT IN usable ORDER BY name").fetchall())
+    unusable = repository.catalog.use(
+        lambda cache: cache.db.execute(
+            "SELECT name, size FROM listed WHERE number NOT IN usable ORDER BY name"
+        ).fetchall()
+    )
     configs = sorted({repr(keys.read_config(repository.storage, name)) for name in keys.CONFIGS})
     if not unusable and not known and len(configs) == 1:
         return None

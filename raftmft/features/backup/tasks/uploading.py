@@ -31,8 +31,11 @@ def upload(task: Task, chunks: list[Any], bytes_per_s: int) -> dict[str, Any]:
         buffer = memoryview(bytearray(RECORD_HEADER + MAX_STORED))
         for chunk_id, *place in chunks:
             try:
-                data = (reader.read_into(Location(*place), chunk_id, buffer) if place else
-                        chunk_from_anywhere(task, chunk_id))
+                data = (
+                    reader.read_into(Location(*place), chunk_id, buffer)
+                    if place
+                    else chunk_from_anywhere(task, chunk_id)
+                )
             except ChunkCorrupt:
                 data = chunk_from_anywhere(task, chunk_id)
             if data is None:

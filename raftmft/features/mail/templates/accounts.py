@@ -16,43 +16,57 @@ def _invitation(draft: Draft) -> Letter:
     if protocols := draft.values.get("protocols"):
         return Letter(
             f"Set up your access to {draft.site}",
-            [f"You have been invited to exchange files with {draft.site} by {' or '.join(protocols).upper()}. The link "
-             "lets you set up your login, and then shows how to connect.", name],
+            [
+                f"You have been invited to exchange files with {draft.site} by {' or '.join(protocols).upper()}. The link "
+                "lets you set up your login, and then shows how to connect.",
+                name,
+            ],
             button=Button("Set up your access", path),
-            closing=[_validity(draft), "If you did not expect this invitation, you can ignore it."])
+            closing=[_validity(draft), "If you did not expect this invitation, you can ignore it."],
+        )
     if draft.values["has_password"]:
         return Letter(
             f"Choose a new password for {draft.site}",
             [f"An administrator has sent you a link to choose a new password for {draft.site}.", name],
             button=Button("Choose a new password", path),
-            closing=[_validity(draft), "Your current password remains valid until you use the link."])
+            closing=[_validity(draft), "Your current password remains valid until you use the link."],
+        )
     return Letter(
         f"Your invitation to {draft.site}",
         [f"You have been invited to {draft.site}, where you can exchange files. Choose a password to begin.", name],
         button=Button("Choose a password", path),
-        closing=[_validity(draft), "If you did not expect this invitation, you can ignore it."])
+        closing=[_validity(draft), "If you did not expect this invitation, you can ignore it."],
+    )
 
 
 def _reset(draft: Draft) -> Letter:
     if not draft.values.get("has_password", True):
         return Letter(
             f"Choose your password for {draft.site}",
-            [f"You were invited to {draft.site}, and have not chosen a password yet.",
-             f"Your user name is {draft.values['user']}."],
+            [
+                f"You were invited to {draft.site}, and have not chosen a password yet.",
+                f"Your user name is {draft.values['user']}.",
+            ],
             button=Button("Choose a password", path_of(RESET, draft.secret)),
-            closing=[_validity(draft), "If you did not ask for this link, ignore this message."])
+            closing=[_validity(draft), "If you did not ask for this link, ignore this message."],
+        )
     return Letter(
         f"Reset your password for {draft.site}",
         [f"Someone has asked to reset your password for {draft.site}.", f"Your user name is {draft.values['user']}."],
         button=Button("Choose a new password", path_of(RESET, draft.secret)),
-        closing=[_validity(draft), "If you did not ask for this, ignore this message. Your password stays the same."])
+        closing=[_validity(draft), "If you did not ask for this, ignore this message. Your password stays the same."],
+    )
 
 
 def _password_changed(draft: Draft) -> Letter:
     return Letter(
         f"Your password for {draft.site} was changed",
-        [f"The password of the user {draft.values['user']} at {draft.site} was changed on "
-         f"{time_text(draft.values['time_ms'])}.", "If you did not do this, tell your administrator at once."])
+        [
+            f"The password of the user {draft.values['user']} at {draft.site} was changed on "
+            f"{time_text(draft.values['time_ms'])}.",
+            "If you did not do this, tell your administrator at once.",
+        ],
+    )
 
 
 def _validity(draft: Draft) -> str:

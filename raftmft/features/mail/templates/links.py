@@ -39,17 +39,29 @@ def _to_recipient(draft: Draft, news: str, items: list[str], label: str, terms: 
     else:
         terms.append("It is meant only for you, so do not forward this message.")
     who = f"{sender} ({reply_to})" if reply_to and reply_to != sender else sender
-    return Letter(f"{sender} {news}", [f"{who} {news}."], values["message"], items,
-                  button=Button(label, f"/s/{draft.secret}"), closing=[" ".join(terms)], sender_name=sender,
-                  reply_to=reply_to)
+    return Letter(
+        f"{sender} {news}",
+        [f"{who} {news}."],
+        values["message"],
+        items,
+        button=Button(label, f"/s/{draft.secret}"),
+        closing=[" ".join(terms)],
+        sender_name=sender,
+        reply_to=reply_to,
+    )
 
 
 def code_letter(code: str) -> Letter:
     """Returns the message with the one-time code of a link."""
-    return Letter("Your one-time code", ["Enter this code on the page of the link that you have opened:"],
-                  code=code, closing=[
-                      f"It works once, within {unlocking.CODE_LIFETIME_MS // 60_000} minutes. If you did not ask for "
-                      "a code, you can ignore this message."])
+    return Letter(
+        "Your one-time code",
+        ["Enter this code on the page of the link that you have opened:"],
+        code=code,
+        closing=[
+            f"It works once, within {unlocking.CODE_LIFETIME_MS // 60_000} minutes. If you did not ask for "
+            "a code, you can ignore this message."
+        ],
+    )
 
 
 def _fact(what: str, who: str, name: str) -> str:
@@ -81,5 +93,9 @@ def _notice(draft: Draft) -> Letter:
     return Letter(subject, [f"{subject}."], items=items, button=button)
 
 
-TEMPLATES: dict[str, Template] = {"link-share": _share, "link-request": _request, notices.TEMPLATE: _notice,
-                                  unlocking.TEMPLATE: lambda draft: code_letter(draft.secret)}
+TEMPLATES: dict[str, Template] = {
+    "link-share": _share,
+    "link-request": _request,
+    notices.TEMPLATE: _notice,
+    unlocking.TEMPLATE: lambda draft: code_letter(draft.secret),
+}

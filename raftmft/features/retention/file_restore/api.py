@@ -19,10 +19,30 @@ from raftmft.text.wording import reworded
 
 WAIT_S = 1.0
 """A request waits this long for a restore that is planning or running, so that a client can poll without pauses."""
-RESTORE = {"id": str, "state": str, "error": (str, None), "path": str, "to": str, "as_of": (str, None), "source": str,
-           "notes": [str], "done": int, "total": int, "counts": dict.fromkeys(TOTALS, int)}
-STEP = {"number": int, "action": str, "kind": str, "path": str, "size": int, "permanent": bool, "inspected": bool,
-        "done": bool, "problem": (str, None)}
+RESTORE = {
+    "id": str,
+    "state": str,
+    "error": (str, None),
+    "path": str,
+    "to": str,
+    "as_of": (str, None),
+    "source": str,
+    "notes": [str],
+    "done": int,
+    "total": int,
+    "counts": dict.fromkeys(TOTALS, int),
+}
+STEP = {
+    "number": int,
+    "action": str,
+    "kind": str,
+    "path": str,
+    "size": int,
+    "permanent": bool,
+    "inspected": bool,
+    "done": bool,
+    "problem": (str, None),
+}
 _KINDS = {DIRECTORY: "dir", FILE: "file", LINK: "link"}
 
 
@@ -36,33 +56,62 @@ class FileRestoresApi:
         """Returns the operations."""
         top = f"{V1}/file/restores"
         return [
-            Operation("POST", top, "Plan a restore to a point in time, without changing any file", self._create,
-                      RESTORE, OPERATOR, body=(
-                          Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log",
-                                required=True),
-                          Field("as_of", "time", "the time to go back to; required without `from`"),
-                          Field("all", "flag", "restore a directory, home or folder with everything in it"),
-                          Field("to", "text", "restore to this path instead of the original one"),
-                          Field("overwrite", "flag", "also replace what cannot be recovered, or exists at `to`"),
-                          Field("delete_newer", "flag", "delete newer entries even if the tree has no trash"),
-                          Field("from", "text", "a backup target to restore from, which needs the role admin"),
-                          Field("snapshot", "text", "the id of a snapshot in that target, instead of `as_of`"))),
-            Operation("GET", f"{top}/{{id}}", "Show a restore: planning, planned, running, finished or failed",
-                      self._show, RESTORE, OPERATOR),
-            Operation("GET", f"{top}/{{id}}/steps", "List the steps of a restore", self._steps, {"steps": [STEP]},
-                      OPERATOR, query=(
-                          Field("after", "whole", "only steps after this number"),
-                          Field("undone", "flag", "only steps that have a problem or leave a newer entry in place"),
-                          limit_field("steps", PAGE, high=PAGE))),
+            Operation(
+                "POST",
+                top,
+                "Plan a restore to a point in time, without changing any file",
+                self._create,
+                RESTORE,
+                OPERATOR,
+                body=(
+                    Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True),
+                    Field("as_of", "time", "the time to go back to; required without `from`"),
+                    Field("all", "flag", "restore a directory, home or folder with everything in it"),
+                    Field("to", "text", "restore to this path instead of the original one"),
+                    Field("overwrite", "flag", "also replace what cannot be recovered, or exists at `to`"),
+                    Field("delete_newer", "flag", "delete newer entries even if the tree has no trash"),
+                    Field("from", "text", "a backup target to restore from, which needs the role admin"),
+                    Field("snapshot", "text", "the id of a snapshot in that target, instead of `as_of`"),
+                ),
+            ),
+            Operation(
+                "GET",
+                f"{top}/{{id}}",
+                "Show a restore: planning, planned, running, finished or failed",
+                self._show,
+                RESTORE,
+                OPERATOR,
+            ),
+            Operation(
+                "GET",
+                f"{top}/{{id}}/steps",
+                "List the steps of a restore",
+                self._steps,
+                {"steps": [STEP]},
+                OPERATOR,
+                query=(
+                    Field("after", "whole", "only steps after this number"),
+                    Field("undone", "flag", "only steps that have a problem or leave a newer entry in place"),
+                    limit_field("steps", PAGE, high=PAGE),
+                ),
+            ),
             Operation("POST", f"{top}/{{id}}/start", "Carry out a planned restore", self._start, RESTORE, OPERATOR),
             Operation("DELETE", f"{top}/{{id}}", "Stop a restore, and discard its plan", self._forget, {}, OPERATOR),
         ]
 
     async def _create(self, call: Call) -> Any:
         body = call.body
-        request = RestoreRequest(body["path"], body.get("as_of"), body.get("from", ""), body.get("to", ""),
-                                 body.get("all", False), body.get("overwrite", False), body.get("delete_newer", False),
-                                 call.actor, body.get("snapshot", ""))
+        request = RestoreRequest(
+            body["path"],
+            body.get("as_of"),
+            body.get("from", ""),
+            body.get("to", ""),
+            body.get("all", False),
+            body.get("overwrite", False),
+            body.get("delete_newer", False),
+            call.actor,
+            body.get("snapshot", ""),
+        )
         _check_role(request, call)
         if request.time_ms is None and not request.backup:
             raise BadRequest("give as_of, or a backup target in from")
@@ -86,11 +135,22 @@ class FileRestoresApi:
         job, query = self._planned(call), call.query
         steps = await job.steps(query.get("after", 0), query.get("limit", PAGE), only_undone=query.get("undone", False))
         assert job.places is not None
-        return {"steps": [
-            {"number": step.number, "action": step.action, "kind": _KINDS[step.kind],
-             "path": job.places.text(step.path), "size": step.size, "permanent": step.is_permanent,
-             "inspected": step.is_inspected, "done": step.is_done,
-             "problem": reworded(step.problem) or None} for step in steps]}
+        return {
+            "steps": [
+                {
+                    "number": step.number,
+                    "action": step.action,
+                    "kind": _KINDS[step.kind],
+                    "path": job.places.text(step.path),
+                    "size": step.size,
+                    "permanent": step.is_permanent,
+                    "inspected": step.is_inspected,
+                    "done": step.is_done,
+                    "problem": reworded(step.problem) or None,
+                }
+                for step in steps
+            ]
+        }
 
     async def _forget(self, call: Call) -> Any:
         self._restores.forget(self._job(call))
@@ -116,7 +176,16 @@ def _check_role(request: RestoreRequest, call: Call) -> None:
 async def _described(job: RestoreJob) -> dict[str, Any]:
     with trio.move_on_after(WAIT_S):
         await job.settled()
-    return {"id": job.id, "state": job.state, "error": reworded(job.error) or None, "path": job.request.path,
-            "to": job.request.destination, "as_of": None if job.time_ms is None else time_text(job.time_ms),
-            "source": job.source_name, "notes": job.notes, "done": job.done, "total": job.total,
-            "counts": dict.fromkeys(TOTALS, 0) | job.totals}
+    return {
+        "id": job.id,
+        "state": job.state,
+        "error": reworded(job.error) or None,
+        "path": job.request.path,
+        "to": job.request.destination,
+        "as_of": None if job.time_ms is None else time_text(job.time_ms),
+        "source": job.source_name,
+        "notes": job.notes,
+        "done": job.done,
+        "total": job.total,
+        "counts": dict.fromkeys(TOTALS, 0) | job.totals,
+    }

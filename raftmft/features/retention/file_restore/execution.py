@@ -44,8 +44,7 @@ def batches(page: Sequence[Work]) -> Iterator[list[Work]]:
 class Executor:
     """Carries out the steps of one plan."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, inspection: Inspector, source: Source,
-                 places: Places) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, inspection: Inspector, source: Source, places: Places) -> None:
         self._machine, self._epoch, self._inspection = machine, epoch, inspection
         self._source, self._places = source, places
 

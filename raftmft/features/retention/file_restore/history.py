@@ -33,8 +33,9 @@ class HistorySource:
 
     name = "versions and trash"
 
-    def __init__(self, time_ms: int, notes: Sequence[str], read_page: Callable[[], list[Wanted]],
-                 presence: Presence) -> None:
+    def __init__(
+        self, time_ms: int, notes: Sequence[str], read_page: Callable[[], list[Wanted]], presence: Presence
+    ) -> None:
         self.time_ms, self.notes, self._read_page, self._presence = time_ms, notes, read_page, presence
 
     async def next_page(self) -> Sequence[Wanted]:
@@ -64,19 +65,25 @@ class HistorySource:
 
 
 @asynccontextmanager
-async def open_history(machine: Machine, presence: Presence, directory: FilePath, time_text: Callable[[int], str],
-                       request: RestoreRequest) -> AsyncIterator[Source]:
+async def open_history(
+    machine: Machine, presence: Presence, directory: FilePath, time_text: Callable[[int], str], request: RestoreRequest
+) -> AsyncIterator[Source]:
     """Opens the history of the requested tree. Raises Refuse if it does not cover the requested time."""
     time_ms, (tree, view, names) = request.time_ms, machine.browser.locate(request.path)
     assert time_ms is not None
     with closing(open_reader(machine.path)) as reader, closing(scratch_database(directory)) as scratch:
         reader.execute("BEGIN")
         if (since_ms := history_since_ms(reader, view.uid)) is None:
-            raise Refuse(Code.CONFLICT, f"{tree} has no history, which requires --versions or --trash in raftmft "
-                                        f"retention set; {_USE_BACKUP}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"{tree} has no history, which requires --versions or --trash in raftmft retention set; {_USE_BACKUP}",
+            )
         if time_ms < since_ms:
-            raise Refuse(Code.CONFLICT, f"the history of {tree} begins at {time_text(since_ms)}, which is after "
-                                        f"{time_text(time_ms)}; give a later time, or {_USE_BACKUP}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"the history of {tree} begins at {time_text(since_ms)}, which is after "
+                f"{time_text(time_ms)}; give a later time, or {_USE_BACKUP}",
+            )
         entries = PastTree(reader, scratch, view.uid, view.home, time_ms).entries(names)
 
         def read_page() -> list[Wanted]:
@@ -84,7 +91,12 @@ async def open_history(machine: Machine, presence: Presence, directory: FilePath
                 reader.rollback()  # an open transaction would keep the state's WAL from being reused
             return page
 
-        notes = [] if machine.now_ms < now_ms() + MAX_CLOCK_LEAD_MS else [
-            f"the cluster's time is {time_text(machine.now_ms)} because a clock is or was ahead, and all changes since "
-            "then count as later than the requested time"]
+        notes = (
+            []
+            if machine.now_ms < now_ms() + MAX_CLOCK_LEAD_MS
+            else [
+                f"the cluster's time is {time_text(machine.now_ms)} because a clock is or was ahead, and all changes since "
+                "then count as later than the requested time"
+            ]
+        )
         yield HistorySource(time_ms, notes, read_page, presence)

@@ -147,16 +147,23 @@ class RestoreJob:
         await self._services.epoch.barrier()
         with closing(open_reader(self._services.machine.path)) as reader:
             reader.execute("BEGIN")
-            planner = Planner(reader, self._plan, self.request,
-                              f"as of {time_text(source.time_ms)} from {source.name}", trio.from_thread.check_cancelled)
+            planner = Planner(
+                reader,
+                self._plan,
+                self.request,
+                f"as of {time_text(source.time_ms)} from {source.name}",
+                trio.from_thread.check_cancelled,
+            )
             await self._blocking(planner.compare)
             if await self._find_lost():
                 await self._blocking(planner.compare)
             await self._mark_missing(source)
             await self._blocking(planner.check_limits)
             if recalled := await self._blocking(planner.recalled):
-                self.notes.append(f"this includes what an administrator has removed or moved: {some_of(recalled)}; "
-                                  "run raftmft file remove afterward if users must not get it")
+                self.notes.append(
+                    f"this includes what an administrator has removed or moved: {some_of(recalled)}; "
+                    "run raftmft file remove afterward if users must not get it"
+                )
         self.totals, self.places = await self._blocking(self._plan.totals), planner.places
         return planner.places
 
@@ -188,8 +195,10 @@ class RestoreJob:
             for at in range(0, len(files), MAX_BATCH_FILES):
                 part = files[at : at + MAX_BATCH_FILES]
                 if reasons := await source.missing([wanted for _, wanted in part]):
-                    await self._blocking(self._plan.update, [
-                        step._replace(problem=reasons[step.path]) for step, _ in part if step.path in reasons])
+                    await self._blocking(
+                        self._plan.update,
+                        [step._replace(problem=reasons[step.path]) for step, _ in part if step.path in reasons],
+                    )
 
     async def _execute(self, source: Source, places: Places) -> None:
         machine, epoch = self._services.machine, self._services.epoch
@@ -221,9 +230,13 @@ class RestoreJob:
             totals = self.totals = await self._blocking(self._plan.totals, True)
             counts = ", ".join(f"{name}={count}" for name, count in totals.items() if count) or "nothing to do"
             result = f"stopped ({self.error})" if self.error else "finished"
-            await self._services.epoch.value(RestoreRecord(
-                f"{self._title()}: {result}, {counts}", unpin=() if self.error or totals["problems"] else self._pinned,
-                actor=self.request.actor))
+            await self._services.epoch.value(
+                RestoreRecord(
+                    f"{self._title()}: {result}, {counts}",
+                    unpin=() if self.error or totals["problems"] else self._pinned,
+                    actor=self.request.actor,
+                )
+            )
         except (RaftmftError, sqlite3.Error) as error:
             self.error = self.error or f"the end of the restore could not be recorded: {error}"
         except Exception as error:

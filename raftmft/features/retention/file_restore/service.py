@@ -48,12 +48,17 @@ class FileRestores:
         if (level := services.machine.settings.level) < levels.FULL_BACKUPS:
             raise Rejected(Code.CONFLICT, levels.not_yet(levels.FULL_BACKUPS, level))
         if request.time_ms is not None and request.time_ms > now_ms():
-            raise BadRequest(f"the time is in the future: it is {time_text(now_ms() // 1000 * 1000)}, and a time "
-                             "without an offset is in UTC")
+            raise BadRequest(
+                f"the time is in the future: it is {time_text(now_ms() // 1000 * 1000)}, and a time "
+                "without an offset is in UTC"
+            )
         if request.time_ms is not None and request.time_ms < 0:
             raise BadRequest("the time is before 1970; give one like 2026-01-31T08:00:00Z")
-        open_source = self.open_backup if request.backup else partial(
-            open_history, services.machine, services.presence, services.directory, time_text)
+        open_source = (
+            self.open_backup
+            if request.backup
+            else partial(open_history, services.machine, services.presence, services.directory, time_text)
+        )
         if self._nursery is None or open_source is None:
             raise NotApplied("this node is not ready to restore files; try again, or use another node")
         self._make_space()
@@ -65,8 +70,11 @@ class FileRestores:
     def get(self, job_id: str) -> RestoreJob:
         """Returns a job. Raises Rejected(NOT_FOUND)."""
         if job_id not in self._jobs:
-            raise Rejected(Code.NOT_FOUND, "this node does not know the restore, for example because it has restarted; "
-                                           "run the command again, which is safe")
+            raise Rejected(
+                Code.NOT_FOUND,
+                "this node does not know the restore, for example because it has restarted; "
+                "run the command again, which is safe",
+            )
         return self._jobs[job_id][0]
 
     def forget(self, job: RestoreJob) -> None:

@@ -25,9 +25,30 @@ from raftmft.text.display import clipped
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
 File = tuple[Facts, Callable[[], AsyncGenerator[bytes, None]]]
-PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
-                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_FACTS,
-                *BATCH_FACTS)
+PLACEHOLDERS = (
+    "event",
+    "key",
+    "rule",
+    "time",
+    "date",
+    "index",
+    "user",
+    "address",
+    "member",
+    "folder",
+    "path",
+    "file",
+    "name",
+    "stem",
+    "before",
+    "size",
+    "digest",
+    "detail",
+    "protocol",
+    "sent_name",
+    *FAILURE_FACTS,
+    *BATCH_FACTS,
+)
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""
@@ -113,6 +134,7 @@ class Job:
         async with aclosing(self.listed()) as files:
             async for file in files:
                 yield file
+
     connected: Callable[[], None] = lambda: None
 
 

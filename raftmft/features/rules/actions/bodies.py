@@ -17,13 +17,29 @@ from raftmft.text.display import one_line
 
 OPTIONS = {"template": "", "type": "application/json"}
 INPUTS = {
-    "template": Input("Body", "If empty, the body is a JSON object with the facts of the event.", LINES,
-                      example='{"text": "{{name}} has arrived"}', has_placeholders=True, is_advanced=True),
-    "type": Input("Content type", "application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
-                  "text/plain. It determines how placeholders are escaped.", is_advanced=True),
+    "template": Input(
+        "Body",
+        "If empty, the body is a JSON object with the facts of the event.",
+        LINES,
+        example='{"text": "{{name}} has arrived"}',
+        has_placeholders=True,
+        is_advanced=True,
+    ),
+    "type": Input(
+        "Content type",
+        "application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
+        "text/plain. It determines how placeholders are escaped.",
+        is_advanced=True,
+    ),
 }
-_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1, "count": 1,
-                  "name": "x.x", "time": SAMPLE_TIME}
+_SAMPLE: Facts = {
+    **dict.fromkeys(PLACEHOLDERS, "x"),
+    "index": 1,
+    "size": 1,
+    "count": 1,
+    "name": "x.x",
+    "time": SAMPLE_TIME,
+}
 
 
 def _in_json(text: str) -> str:
@@ -36,15 +52,20 @@ def _in_csv(text: str) -> str:
 
 
 _QUOTES: dict[str, Callable[[str], str]] = {
-    "json": _in_json, "xml": lambda text: html.escape(one_line(text)), "x-www-form-urlencoded": quote_plus,
-    "csv": _in_csv, "plain": one_line}
+    "json": _in_json,
+    "xml": lambda text: html.escape(one_line(text)),
+    "x-www-form-urlencoded": quote_plus,
+    "csv": _in_csv,
+    "plain": one_line,
+}
 
 
 def _quote_for(media_type: str) -> Callable[[str], str]:
     match = re.fullmatch(r"[a-z]+/(?:[a-z0-9.-]+\+)?([a-z-]+)(?:; ?charset=utf-8)?", media_type.lower())
     if not match or match[1] not in _QUOTES:
-        raise ValueError("type must be application/json, application/xml, application/x-www-form-urlencoded, text/csv "
-                         "or text/plain")
+        raise ValueError(
+            "type must be application/json, application/xml, application/x-www-form-urlencoded, text/csv or text/plain"
+        )
     return _QUOTES[match[1]]
 
 
@@ -55,8 +76,9 @@ def check(options: Options) -> None:
         try:
             json.loads(body(options, _SAMPLE))
         except (ValueError, RecursionError):
-            raise ValueError('template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another '
-                             "type=") from None
+            raise ValueError(
+                'template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another type='
+            ) from None
     elif not options["template"]:
         raise ValueError("this type needs template=")
 

@@ -59,8 +59,10 @@ def words_of(line: str) -> list[str]:
 def arguments(line: str, facts: Facts) -> list[str]:
     """Fills in the command's placeholders. A fact can neither split a word nor turn it into an option."""
     filled = [(word, fill(word, facts, one_line)) for word in words_of(line)]
-    return ["./" + text if text.startswith(_OPTION_PREFIXES) and not word.startswith(_OPTION_PREFIXES) else text
-            for word, text in filled]
+    return [
+        "./" + text if text.startswith(_OPTION_PREFIXES) and not word.startswith(_OPTION_PREFIXES) else text
+        for word, text in filled
+    ]
 
 
 def _check(options: Options) -> None:
@@ -85,8 +87,9 @@ async def run(options: Options, job: Job, sink: running.Sink | None = None) -> r
     argv = arguments(options["run"], job.facts)
     env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
     async with aclosing(job.content()) as content:
-        return await running.run_allowed(job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key},
-                                         sink=sink)
+        return await running.run_allowed(
+            job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key}, sink=sink
+        )
 
 
 async def _perform(options: Options, job: Job) -> str:
@@ -105,8 +108,12 @@ async def _run_successfully(options: Options, job: Job, sink: running.Sink | Non
     if ran.status:
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
         # The program's output may repeat its arguments, so it is kept out of the attempt's audit record.
-        raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR,
-                     answer=how, bad_input=bool(options["to"]) and ran.status in _REJECTED)
+        raise Failed(
+            f"{program} {how}: {ran.last_line or 'no error message'}",
+            final=ran.status == os.EX_DATAERR,
+            answer=how,
+            bad_input=bool(options["to"]) and ran.status in _REJECTED,
+        )
 
 
 async def _test(options: Options, job: Job) -> str:
@@ -114,14 +121,35 @@ async def _test(options: Options, job: Job) -> str:
     return f"{answer}; {await probe_target(options, job)}" if options["to"] else answer
 
 
-FORM = Form("Run a program", "Runs a program on the node, with the file on standard input.", {
-    "run": Input("Program and arguments", "An absolute path that the setting commands allows on every host. No shell "
-                 "is involved.", example="/usr/local/bin/import --name={{name}}", has_placeholders=True),
-    **RESULT_INPUTS,
-    "to": replace(RESULT_INPUTS["to"], label="Store the output as", example="{{name}}.gz",
-                  help="If given, standard output becomes this file when the program succeeds. Use /:FOLDER/path, "
-                       "/USER/path, or a path relative to the file's directory."),
-    "exists": replace(RESULT_INPUTS["exists"], is_advanced=True),
-}, test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.")
-KIND = Kind({"run": None, **OUTPUT_OPTIONS}, _check, _describe, _perform, timeout_s=60, form=FORM,
-            test=_test, destination=_destination)
+FORM = Form(
+    "Run a program",
+    "Runs a program on the node, with the file on standard input.",
+    {
+        "run": Input(
+            "Program and arguments",
+            "An absolute path that the setting commands allows on every host. No shell is involved.",
+            example="/usr/local/bin/import --name={{name}}",
+            has_placeholders=True,
+        ),
+        **RESULT_INPUTS,
+        "to": replace(
+            RESULT_INPUTS["to"],
+            label="Store the output as",
+            example="{{name}}.gz",
+            help="If given, standard output becomes this file when the program succeeds. Use /:FOLDER/path, "
+            "/USER/path, or a path relative to the file's directory.",
+        ),
+        "exists": replace(RESULT_INPUTS["exists"], is_advanced=True),
+    },
+    test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.",
+)
+KIND = Kind(
+    {"run": None, **OUTPUT_OPTIONS},
+    _check,
+    _describe,
+    _perform,
+    timeout_s=60,
+    form=FORM,
+    test=_test,
+    destination=_destination,
+)

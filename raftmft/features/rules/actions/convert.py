@@ -18,8 +18,10 @@ def _converter(options: Options) -> TextConverter:
     """Raises ValueError if the options are invalid."""
     for option in ("from", "charset"):
         if options[option] and not charset_of(options[option]):
-            raise ValueError(f"{option} must be a character set like utf-8, utf-16le, iso-8859-1 or windows-1252, or "
-                             "an EBCDIC code page like ibm037, ibm1047 or ibm1141")
+            raise ValueError(
+                f"{option} must be a character set like utf-8, utf-16le, iso-8859-1 or windows-1252, or "
+                "an EBCDIC code page like ibm037, ibm1047 or ibm1141"
+            )
     for option in ("from_record", "record"):
         if options[option] and not (options[option].isdecimal() and 0 < int(options[option]) <= MAX_RECORD_CHARS):
             raise ValueError(f"{option} must be a number of characters from 1 to {MAX_RECORD_CHARS}")
@@ -54,20 +56,55 @@ async def _convert(options: Options, job: Job) -> None:
         await result(converter.convert(b"", is_last=True))
 
 
-_FORM = Form("Convert text", "Changes the character set or the line ends, and stores the result as a new file.", {
-    "from": Input("Character set of the file", "Such as windows-1252, utf-16le or the EBCDIC code page ibm1141. If "
-                  "empty, it is UTF-8 unless the file has a byte order mark."),
-    "charset": Input("Character set of the result", "Such as iso-8859-1, utf-8-bom or ibm037. If empty, it is UTF-8. "
-                     "Leave both empty to change only the line ends."),
-    "newline": Input("Line ends", "The line ends of the result.", CHOICE, {
-        "keep": "Keep", "lf": "LF (Unix)", "crlf": "CR LF (Windows)", "cr": "CR", "nl": "NL (EBCDIC 0x15)"}),
-    "from_record": Input("Record length of the file", "For a file of fixed-length records without line ends.",
-                         is_advanced=True),
-    "record": Input("Record length of the result", "Pads each line with spaces to this length, and writes no line "
-                    "ends.", is_advanced=True),
-    **RESULT_INPUTS,
-}, "Checks that the target's folder or user exists and that no file is in the way. No file is changed.")
-KIND = Kind({"from": "", "charset": "", "newline": "keep", "from_record": "", "record": "",
-             "to": "{{stem}}.converted.{{ext}}", **RESULT_OPTIONS}, _check,
-            lambda options, facts: f"convert {facts['file']} {destination(options, facts)}", _convert, timeout_s=3600,
-            needs_file=True, form=_FORM, test=probe_target, destination=destination, private_to="{{name}}")
+_FORM = Form(
+    "Convert text",
+    "Changes the character set or the line ends, and stores the result as a new file.",
+    {
+        "from": Input(
+            "Character set of the file",
+            "Such as windows-1252, utf-16le or the EBCDIC code page ibm1141. If "
+            "empty, it is UTF-8 unless the file has a byte order mark.",
+        ),
+        "charset": Input(
+            "Character set of the result",
+            "Such as iso-8859-1, utf-8-bom or ibm037. If empty, it is UTF-8. "
+            "Leave both empty to change only the line ends.",
+        ),
+        "newline": Input(
+            "Line ends",
+            "The line ends of the result.",
+            CHOICE,
+            {"keep": "Keep", "lf": "LF (Unix)", "crlf": "CR LF (Windows)", "cr": "CR", "nl": "NL (EBCDIC 0x15)"},
+        ),
+        "from_record": Input(
+            "Record length of the file", "For a file of fixed-length records without line ends.", is_advanced=True
+        ),
+        "record": Input(
+            "Record length of the result",
+            "Pads each line with spaces to this length, and writes no line ends.",
+            is_advanced=True,
+        ),
+        **RESULT_INPUTS,
+    },
+    "Checks that the target's folder or user exists and that no file is in the way. No file is changed.",
+)
+KIND = Kind(
+    {
+        "from": "",
+        "charset": "",
+        "newline": "keep",
+        "from_record": "",
+        "record": "",
+        "to": "{{stem}}.converted.{{ext}}",
+        **RESULT_OPTIONS,
+    },
+    _check,
+    lambda options, facts: f"convert {facts['file']} {destination(options, facts)}",
+    _convert,
+    timeout_s=3600,
+    needs_file=True,
+    form=_FORM,
+    test=probe_target,
+    destination=destination,
+    private_to="{{name}}",
+)

@@ -27,11 +27,26 @@ from raftmft.node.egress.errors import Failed
 TARGET_OPTIONS = {"overwrite": "no", "exists": ""}
 """The options, besides `to`, of every action that writes a file in the cluster."""
 TARGET_INPUTS = {
-    "to": Input("Target", "/:FOLDER/path, /USER/path, or a path relative to the file's directory. End it with a slash "
-                "to keep the file's name.", PATH, example="/:archive/{{date}}/", has_placeholders=True),
-    "exists": Input("If the target exists", "What to do if another file already has the name.", CHOICE, {
-        "": "Default: wait, unless Overwrite is set", WAIT: "Wait and retry", FAIL: "Fail the event",
-        OVERWRITE: "Replace the file", NUMBER: "Add a number to the name"}),
+    "to": Input(
+        "Target",
+        "/:FOLDER/path, /USER/path, or a path relative to the file's directory. End it with a slash "
+        "to keep the file's name.",
+        PATH,
+        example="/:archive/{{date}}/",
+        has_placeholders=True,
+    ),
+    "exists": Input(
+        "If the target exists",
+        "What to do if another file already has the name.",
+        CHOICE,
+        {
+            "": "Default: wait, unless Overwrite is set",
+            WAIT: "Wait and retry",
+            FAIL: "Fail the event",
+            OVERWRITE: "Replace the file",
+            NUMBER: "Add a number to the name",
+        },
+    ),
     "overwrite": Input("Overwrite", "The same as choosing to replace the file.", FLAG, is_advanced=True),
 }
 
@@ -67,8 +82,9 @@ def check_target(options: Options) -> None:
     exists_of(options)
     to = options["to"]
     if {".", ".."} & set(to.split("/")) or (to.startswith("/") and to.count("/") < 2 and "{{path}}" not in to):
-        raise ValueError("to must be /:FOLDER/path, /USER/path, or a path relative to the file's directory, without "
-                         ". or ..")
+        raise ValueError(
+            "to must be /:FOLDER/path, /USER/path, or a path relative to the file's directory, without . or .."
+        )
 
 
 def destination(options: Options, facts: Facts) -> str:
@@ -104,11 +120,29 @@ async def probe_target(options: Options, job: Job) -> str:
 
 
 _TEST = "Checks that the target's folder or user exists and that no file is in the way. No file is changed."
-_FORMS = {"copy": Form("Copy the file", "Copies the file within the cluster.", TARGET_INPUTS, _TEST),
-          "move": Form("Move the file", "Moves the file within the cluster.", TARGET_INPUTS, _TEST),
-          "rename": Form("Rename the file", "Gives the file another name or path.", TARGET_INPUTS, _TEST)}
-KINDS = {verb: Kind({"to": None, **TARGET_OPTIONS}, check_target, partial(_describe, verb), None, needs_file=True,
-                    destination=destination, form=form, test=probe_target)
-         for verb, form in _FORMS.items()}
-KINDS["delete"] = Kind({}, lambda _: None, partial(_describe, "delete"), None, needs_file=True,
-                       form=Form("Delete the file", "Deletes the file from the cluster.", {}))
+_FORMS = {
+    "copy": Form("Copy the file", "Copies the file within the cluster.", TARGET_INPUTS, _TEST),
+    "move": Form("Move the file", "Moves the file within the cluster.", TARGET_INPUTS, _TEST),
+    "rename": Form("Rename the file", "Gives the file another name or path.", TARGET_INPUTS, _TEST),
+}
+KINDS = {
+    verb: Kind(
+        {"to": None, **TARGET_OPTIONS},
+        check_target,
+        partial(_describe, verb),
+        None,
+        needs_file=True,
+        destination=destination,
+        form=form,
+        test=probe_target,
+    )
+    for verb, form in _FORMS.items()
+}
+KINDS["delete"] = Kind(
+    {},
+    lambda _: None,
+    partial(_describe, "delete"),
+    None,
+    needs_file=True,
+    form=Form("Delete the file", "Deletes the file from the cluster.", {}),
+)

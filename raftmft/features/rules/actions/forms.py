@@ -40,12 +40,20 @@ class Form:
     test: str = ""
 
 
-CA = Input("Trusted certificate authorities", "Certificates in PEM format. If empty, the host's own authorities are "
-           "trusted.", FILE, is_advanced=True)
+CA = Input(
+    "Trusted certificate authorities",
+    "Certificates in PEM format. If empty, the host's own authorities are trusted.",
+    FILE,
+    is_advanced=True,
+)
 COMMON = {
-    "file": Input("File to use", "The result is the output of the last earlier action that writes one new file.",
-                  CHOICE, {"": "Automatic", "source": "The source file", "result": "The result of an earlier action"},
-                  is_advanced=True),
+    "file": Input(
+        "File to use",
+        "The result is the output of the last earlier action that writes one new file.",
+        CHOICE,
+        {"": "Automatic", "source": "The source file", "result": "The result of an earlier action"},
+        is_advanced=True,
+    ),
     "timeout": Input("Timeout", "The time limit of one attempt, from 1s to 1d.", is_advanced=True),
 }
 """The options that every action has."""

@@ -29,8 +29,9 @@ from raftmft.text.encodings import unquoted
 MEMORY = "/dev/shm"
 MAX_AGENT_STOP_S = 2.0
 _BOM = "\ufeff"
-_KEY_BLOCK = re.compile(r"-----BEGIN PGP (PUBLIC|PRIVATE) KEY BLOCK-----(.*?)(?:-----END PGP|(?=-----BEGIN PGP)|\Z)",
-                        re.DOTALL)
+_KEY_BLOCK = re.compile(
+    r"-----BEGIN PGP (PUBLIC|PRIVATE) KEY BLOCK-----(.*?)(?:-----END PGP|(?=-----BEGIN PGP)|\Z)", re.DOTALL
+)
 # Without s2k-count, each new agent spends a second on measuring the processor.
 _AGENT_CONFIGURATION = "s2k-count 65536\ndisable-scdaemon\n"
 
@@ -41,26 +42,52 @@ class Gpg:
     def __init__(self, home: Path) -> None:
         self._home = home
 
-    async def run(self, *arguments: str, stdin: AsyncIterable[bytes] | None = None, sink: running.Sink | None = None,
-                  starts_agent: bool = False) -> Report:
+    async def run(
+        self,
+        *arguments: str,
+        stdin: AsyncIterable[bytes] | None = None,
+        sink: running.Sink | None = None,
+        starts_agent: bool = False,
+    ) -> Report:
         """Raises a Failed that is not final if the host made gpg fail; the caller judges everything else."""
         # Status lines go to a pipe, because gpg does not notice when a full disk truncates a status file.
         # An agent that has died is not restarted, so that its death can be told from a missing key afterwards.
         ran = await running.run(
-            ["gpg", "--homedir", str(self._home), "--batch", "--no-tty", "--no-options", "--disable-dirmngr",
-             "--trust-model", "always", "--pinentry-mode", "loopback", "--passphrase-file", f"{self._home}/passphrase",
-             "--status-fd", "2", *([] if starts_agent else ["--no-autostart"]), *arguments], stdin, sink=sink)
+            [
+                "gpg",
+                "--homedir",
+                str(self._home),
+                "--batch",
+                "--no-tty",
+                "--no-options",
+                "--disable-dirmngr",
+                "--trust-model",
+                "always",
+                "--pinentry-mode",
+                "loopback",
+                "--passphrase-file",
+                f"{self._home}/passphrase",
+                "--status-fd",
+                "2",
+                *([] if starts_agent else ["--no-autostart"]),
+                *arguments,
+            ],
+            stdin,
+            sink=sink,
+        )
         report = Report.parse(ran.status, ran.errors, ran.output)
         check_environment(report)
         return report
 
-    async def run_on_message(self, *arguments: str, stdin: AsyncIterable[bytes],
-                             sink: running.Sink | None = None) -> Report:
+    async def run_on_message(
+        self, *arguments: str, stdin: AsyncIterable[bytes], sink: running.Sink | None = None
+    ) -> Report:
         """As `run`, but discards gpg's log, which quotes the sender's input and must not mix with the status lines."""
         return await self.run("--log-file", os.devnull, *arguments, stdin=stdin, sink=sink)
 
     async def verify(self, packets: AsyncIterable[bytes]) -> Report:
         """Checks every signature of a signed message."""
+
         async def discard(_log: bytes) -> None:
             pass
 
@@ -72,8 +99,9 @@ class Gpg:
         """Imports every armored key in the value of an option, and returns the fingerprints. Raises Failed."""
         armor = _key_blocks(text)
         if "\n\n-----END" in armor:  # newer versions of gpg skip it silently
-            raise Failed(f"gpg cannot import an empty key block in {option}=; export the key again with gpg --armor",
-                         final=True)
+            raise Failed(
+                f"gpg cannot import an empty key block in {option}=; export the key again with gpg --armor", final=True
+            )
         _write(self._home / option, armor)
         report = await self.run("--import", str(self._home / option), starts_agent="PRIVATE KEY" in armor)
         return imported_fingerprints(report, option)
@@ -88,6 +116,7 @@ class Gpg:
 
     async def show_keys(self, option: str, text: str) -> list[Key]:
         """Lists the keys in the value of an option, without storing them or starting an agent. Raises Failed."""
+
         async def armor() -> AsyncGenerator[bytes, None]:
             yield _key_blocks(text).encode()
 
@@ -107,8 +136,15 @@ async def temporary_gpg(passphrase: str) -> AsyncIterator[Gpg]:
     """Only the first line of `passphrase` counts."""
     with ExitStack() as stack:
         try:
-            home = Path(stack.enter_context(TemporaryDirectory(
-                prefix="raftmft-gpg-", dir=MEMORY if os.access(MEMORY, os.W_OK) else None, ignore_cleanup_errors=True)))
+            home = Path(
+                stack.enter_context(
+                    TemporaryDirectory(
+                        prefix="raftmft-gpg-",
+                        dir=MEMORY if os.access(MEMORY, os.W_OK) else None,
+                        ignore_cleanup_errors=True,
+                    )
+                )
+            )
         except OSError as error:
             raise _not_writable(error) from None
         _write(home / "passphrase", passphrase.removeprefix(_BOM).partition("\n")[0].removesuffix("\r"))

@@ -26,8 +26,15 @@ _CODE_MASK, _SYSTEM_ERROR = 0xFFFF, 0x8000
 _PASSPHRASE_ERRORS = {11, 177}  # bad, missing
 _ENVIRONMENT_ERRORS = {77, 78, 16383, *range(257, 282)}  # no agent, agent error, end of file, IPC
 # These have no status line. The agent reports an "unknown system error" if it has no space to store a key.
-_ENVIRONMENT_TEXTS = ("No agent running", "Unknown system error", "End of file", *map(os.strerror, (
-    errno.ENOSPC, errno.EDQUOT, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EROFS, errno.EIO, errno.EPIPE)))
+_ENVIRONMENT_TEXTS = (
+    "No agent running",
+    "Unknown system error",
+    "End of file",
+    *map(
+        os.strerror,
+        (errno.ENOSPC, errno.EDQUOT, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EROFS, errno.EIO, errno.EPIPE),
+    ),
+)
 _MISSING_PUBLIC_KEY = "9"
 _SIGNATURE_ERRORS = {
     "BADSIG": "the signature by key {} is bad, so the file may have been manipulated; ask the sender to send it again",
@@ -49,8 +56,12 @@ class Report:
     @classmethod
     def parse(cls, exit_code: int, errors: bytes, output: bytes) -> Report:
         lines = [line for line in errors.decode(errors="replace").split("\n") if line]
-        return cls(exit_code, [line.removeprefix(_PREFIX).split(" ") for line in lines if line.startswith(_PREFIX)],
-                   [line for line in lines if not line.startswith(_PREFIX)], output)
+        return cls(
+            exit_code,
+            [line.removeprefix(_PREFIX).split(" ") for line in lines if line.startswith(_PREFIX)],
+            [line for line in lines if not line.startswith(_PREFIX)],
+            output,
+        )
 
     def all(self, keyword: str) -> list[list[str]]:
         """The arguments of each line with this keyword."""
@@ -124,8 +135,15 @@ def parse_keys(listing: bytes) -> list[Key]:
         if record in ("pub", "sec"):
             keys.append(Key(key_id=fields[3], validity=fields[0], usable_for=fields[10]))
         if record in ("pub", "sec", "sub", "ssb"):
-            keys[-1].parts.append(KeyPart(key_id=fields[3], validity=fields[0], capabilities=fields[10],
-                                          expires_s=int(fields[5] or 0), has_secret=fields[13:14] == ["+"]))
+            keys[-1].parts.append(
+                KeyPart(
+                    key_id=fields[3],
+                    validity=fields[0],
+                    capabilities=fields[10],
+                    expires_s=int(fields[5] or 0),
+                    has_secret=fields[13:14] == ["+"],
+                )
+            )
         elif record == "fpr":
             keys[-1].fingerprint = keys[-1].fingerprint or fields[8]
         elif record == "uid":
@@ -149,8 +167,11 @@ def check_environment(report: Report) -> None:
 
 def environment_error(detail: str) -> Failed:
     """The error for a failure of the host, which is retried."""
-    return Failed(f"gpg cannot work on this member ({detail}); check that gpg-agent is installed and that /dev/shm has "
-                  "free space", is_local=True)
+    return Failed(
+        f"gpg cannot work on this member ({detail}); check that gpg-agent is installed and that /dev/shm has "
+        "free space",
+        is_local=True,
+    )
 
 
 def imported_fingerprints(report: Report, option: str) -> list[str]:
@@ -166,8 +187,11 @@ def imported_fingerprints(report: Report, option: str) -> list[str]:
         mentioned = [match[1] for line in report.log if (match := re.match(r"gpg: key ([0-9A-F]{16}):", line))]
         skipped = [key_id for key_id in mentioned if not any(key_id in known for known in fingerprints)]
         which = f"key {listed(skipped)}" if skipped else "a key"
-        raise Failed(f"gpg cannot import {which} in {option}=: it is damaged, unsupported or has no user ID; export it "
-                     "again with gpg --armor", final=True)
+        raise Failed(
+            f"gpg cannot import {which} in {option}=: it is damaged, unsupported or has no user ID; export it "
+            "again with gpg --armor",
+            final=True,
+        )
     return fingerprints
 
 
@@ -183,11 +207,17 @@ def check_decryption(report: Report, *, is_protected: bool, needs_mdc: bool) -> 
     if not report.has("END_DECRYPTION"):
         raise environment_error(f"exit code {report.exit_code}")
     if needs_mdc and not is_protected:
-        raise Failed("the message has no integrity protection (MDC); ask the sender to enable it, or accept such "
-                     "messages with mdc=no", final=True)
+        raise Failed(
+            "the message has no integrity protection (MDC); ask the sender to enable it, or accept such "
+            "messages with mdc=no",
+            final=True,
+        )
     # With --ignore-mdc-error, gpg reports DECRYPTION_OKAY even for a wrong MDC, and only omits GOODMDC.
-    if (not report.has("DECRYPTION_OKAY") or report.has("DECRYPTION_FAILED", "BADMDC", "PLAINTEXT")
-            or (is_protected and not report.has("GOODMDC"))):
+    if (
+        not report.has("DECRYPTION_OKAY")
+        or report.has("DECRYPTION_FAILED", "BADMDC", "PLAINTEXT")
+        or (is_protected and not report.has("GOODMDC"))
+    ):
         raise Failed(DAMAGED, final=True)
 
 
@@ -206,11 +236,17 @@ def check_signatures(report: Report, keys: Iterable[Key]) -> None:
             raise Failed(text.format(listed(words[0] for words in signatures)), final=True)
     unchecked = report.all("ERRSIG")
     if unsupported := [words[0] for words in unchecked if words[5] != _MISSING_PUBLIC_KEY]:
-        raise Failed(f"gpg cannot check the signature by key {listed(unsupported)}, for example because it uses MD5 or "
-                     "is older than the key; ask the sender to check their PGP settings", final=True)
+        raise Failed(
+            f"gpg cannot check the signature by key {listed(unsupported)}, for example because it uses MD5 or "
+            "is older than the key; ask the sender to check their PGP settings",
+            final=True,
+        )
     if unchecked:
-        raise Failed(f"the file is signed by the unknown key {listed(words[0] for words in unchecked)}; if that is the "
-                     "sender's, add it to signer=", final=True)
+        raise Failed(
+            f"the file is signed by the unknown key {listed(words[0] for words in unchecked)}; if that is the "
+            "sender's, add it to signer=",
+            final=True,
+        )
     raise Failed("the file's signature is damaged; ask the sender to send it again", final=True)
 
 
@@ -220,8 +256,9 @@ def check_encryption(report: Report, *, signer: Key | None) -> None:
         raise wrong_passphrase([signer])
     for keyword, option in (("INV_RECP", "key"), ("INV_SGNR", "signer")):
         if refused := report.all(keyword):
-            raise Failed(f"gpg cannot use key {listed(words[-1] for words in refused)} in {option}=; replace it",
-                         final=True)
+            raise Failed(
+                f"gpg cannot use key {listed(words[-1] for words in refused)} in {option}=; replace it", final=True
+            )
     is_complete = report.has("END_ENCRYPTION") and (signer is None or report.has("SIG_CREATED"))
     if not is_complete or report.has("FAILURE") or report.exit_code:  # a failed final write has no status line
         reason = clipped(report.log[-1], 200) if report.log else f"exit code {report.exit_code}"
@@ -230,8 +267,10 @@ def check_encryption(report: Report, *, signer: Key | None) -> None:
 
 def wrong_passphrase(keys: Iterable[Key]) -> Failed:
     """The final error for keys that cannot be unlocked."""
-    return Failed(f"the passphrase of key {listed(key.key_id for key in keys)} is wrong or missing; give it as "
-                  "passphrase=@FILE", final=True)
+    return Failed(
+        f"the passphrase of key {listed(key.key_id for key in keys)} is wrong or missing; give it as passphrase=@FILE",
+        final=True,
+    )
 
 
 def listed(names: Iterable[str]) -> str:

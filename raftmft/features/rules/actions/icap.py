@@ -36,12 +36,18 @@ def check_url(url: str) -> SplitResult:
 async def scan(options: Options, job: Job) -> ScanResult:
     """Sends the file to the scanner. Raises Failed if there is no complete response."""
     parts = check_url(options["url"])
-    context = await trio.to_thread.run_sync(allowed_addresses.tls_context,
-                                            options["ca"]) if parts.scheme == "https" else None
-    plain = await allowed_addresses.connect(job.machine, job.settings, parts.hostname or "",
-                                            parts.port or PORTS[parts.scheme])
-    exchange = _Exchange(plain if context is None else trio.SSLStream(
-        plain, context, server_hostname=parts.hostname, https_compatible=True), job)
+    context = (
+        await trio.to_thread.run_sync(allowed_addresses.tls_context, options["ca"]) if parts.scheme == "https" else None
+    )
+    plain = await allowed_addresses.connect(
+        job.machine, job.settings, parts.hostname or "", parts.port or PORTS[parts.scheme]
+    )
+    exchange = _Exchange(
+        plain
+        if context is None
+        else trio.SSLStream(plain, context, server_hostname=parts.hostname, https_compatible=True),
+        job,
+    )
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(exchange.send, parts)
@@ -68,13 +74,18 @@ class _Exchange:
     async def send(self, url: SplitResult) -> None:
         facts = self._job.facts
         request = f"GET /{quote(facts['name'], safe='')} HTTP/1.1\r\nHost: raftmft\r\n\r\n"
-        both = (f"{request}HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\n"
-                f"Content-Length: {facts['size']}\r\n\r\n")
+        both = (
+            f"{request}HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\n"
+            f"Content-Length: {facts['size']}\r\n\r\n"
+        )
         with suppress(trio.BrokenResourceError):  # the answer may say why
-            await self._stream.send_all((
-                f"RESPMOD {url._replace(scheme='icap').geturl()} ICAP/1.0\r\nHost: {url.netloc}\r\nAllow: 204\r\n"
-                f"Connection: close\r\nEncapsulated: req-hdr=0, res-hdr={len(request)}, res-body={len(both)}\r\n\r\n"
-                f"{both}").encode())
+            await self._stream.send_all(
+                (
+                    f"RESPMOD {url._replace(scheme='icap').geturl()} ICAP/1.0\r\nHost: {url.netloc}\r\nAllow: 204\r\n"
+                    f"Connection: close\r\nEncapsulated: req-hdr=0, res-hdr={len(request)}, res-body={len(both)}\r\n\r\n"
+                    f"{both}"
+                ).encode()
+            )
             async with aclosing(self._job.content()) as content:
                 async for piece in content:
                     self._sent.update(piece)
@@ -129,7 +140,7 @@ class _Exchange:
                 piece = self._unread[:remaining]
                 del self._unread[:remaining]
                 digest.update(piece)
-                self._page += piece[:MAX_PAGE_BYTES - len(self._page)]
+                self._page += piece[: MAX_PAGE_BYTES - len(self._page)]
                 size += len(piece)
                 remaining -= len(piece)
                 if size > max(expected_bytes, MAX_PAGE_BYTES):

@@ -1,8 +1,8 @@
 """The actions of rules on `inspect`. Each has one of three outcomes.
 
-    clean         it returns             the file is published
-    refused       it raises Objection    the file is deleted or quarantined; this needs a positive verdict
-    inconclusive  it raises Failed       the file is neither published nor deleted
+clean         it returns             the file is published
+refused       it raises Objection    the file is deleted or quarantined; this needs a positive verdict
+inconclusive  it raises Failed       the file is neither published nor deleted
 """
 
 from __future__ import annotations
@@ -37,16 +37,18 @@ async def _command(options: Options, job: Job) -> None:
     if ran.status < 0:
         raise Failed(f"the command was killed by signal {-ran.status}: {ran.last_line or 'no error message'}")
     if ran.status:
-        raise Failed(f"the command exited with status {ran.status}: {ran.last_line or 'no error message'}",
-                     is_local=True)  # for example, this host's daemon is down
+        raise Failed(
+            f"the command exited with status {ran.status}: {ran.last_line or 'no error message'}", is_local=True
+        )  # for example, this host's daemon is down
 
 
 def _check_http(options: Options) -> None:
     allowed_addresses.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
     webhook.headers_of(options["headers"])
     if "{{" in options["url"] + options["headers"]:
-        raise ValueError("url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User "
-                         "identify the file")
+        raise ValueError(
+            "url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User identify the file"
+        )
 
 
 async def _http(options: Options, job: Job) -> None:
@@ -54,8 +56,9 @@ async def _http(options: Options, job: Job) -> None:
     headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _HEADER_FACTS}
     headers |= {"content-type": "application/octet-stream", "content-length": str(job.facts["size"])}
     async with aclosing(job.content()) as content:
-        answer = await http.request(job.machine, job.settings, "POST", options["url"], headers, content,
-                                    ca=options["ca"])
+        answer = await http.request(
+            job.machine, job.settings, "POST", options["url"], headers, content, ca=options["ca"]
+        )
     if answer.status in REFUSING_STATUS:
         raise Objection(_first_line(answer.body) or _NO_REASON)
     if answer.status not in (200, 204):
@@ -87,19 +90,39 @@ def _first_line(text: bytes) -> str:
 
 
 _TEST = "Sends a short, harmless text file to the scanner, which must report it as clean."
-_HTTP_FORM = Form("Scan with an HTTP service", "Posts the file. Status 200 or 204 accepts it; 406 or 422 refuses it.", {
-    "url": Input("URL", "The headers Raftmft-Name and Raftmft-User identify the file.",
-                 example="https://scanner.example.com/scan"),
-    "headers": webhook.HEADERS,
-    "ca": CA,
-}, _TEST)
-_ICAP_FORM = Form("Scan with an ICAP server", "Sends the file to a virus scanner or a data loss prevention system.", {
-    "url": Input("URL", "icap://HOST[:PORT]/SERVICE, or icaps:// for TLS.", example="icap://av.example.com/avscan"),
-    "ca": CA,
-}, _TEST)
+_HTTP_FORM = Form(
+    "Scan with an HTTP service",
+    "Posts the file. Status 200 or 204 accepts it; 406 or 422 refuses it.",
+    {
+        "url": Input(
+            "URL",
+            "The headers Raftmft-Name and Raftmft-User identify the file.",
+            example="https://scanner.example.com/scan",
+        ),
+        "headers": webhook.HEADERS,
+        "ca": CA,
+    },
+    _TEST,
+)
+_ICAP_FORM = Form(
+    "Scan with an ICAP server",
+    "Sends the file to a virus scanner or a data loss prevention system.",
+    {
+        "url": Input("URL", "icap://HOST[:PORT]/SERVICE, or icaps:// for TLS.", example="icap://av.example.com/avscan"),
+        "ca": CA,
+    },
+    _TEST,
+)
 INSPECTORS = {
     "command": replace(command.KIND, perform=_command, test=None),
-    "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",),
-                 destination=_destination, form=_HTTP_FORM),
+    "http": Kind(
+        {"url": None, "headers": "", "ca": ""},
+        _check_http,
+        _describe,
+        _http,
+        secrets=("headers",),
+        destination=_destination,
+        form=_HTTP_FORM,
+    ),
     "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM),
 }

@@ -64,8 +64,10 @@ async def _try_login(connection: _Connection, client_options: Mapping[str, Any])
         if connection.mechanisms is None:
             raise
         # Brokers before Kafka 1.0 have no error message for a wrong password.
-        return (f"closed the connection during the {mechanism} authentication of '{clipped(user, 64)}'; "
-                "check user and password")
+        return (
+            f"closed the connection during the {mechanism} authentication of '{clipped(user, 64)}'; "
+            "check user and password"
+        )
     if not user:
         try:
             await connection.send(MetadataRequest([]))

@@ -59,8 +59,10 @@ def _check(options: Options) -> None:
     if (options["server"] or options["from"]) and not _address(options["from"]):
         raise ValueError("from must be a bare address like files@example.org, without placeholders")
     if not 1 <= len(to) <= MAX_RECIPIENTS or not all(to):
-        raise ValueError(f"to must be 1 to {MAX_RECIPIENTS} bare addresses like ops@example.org, separated by commas "
-                         "and without placeholders")
+        raise ValueError(
+            f"to must be 1 to {MAX_RECIPIENTS} bare addresses like ops@example.org, separated by commas "
+            "and without placeholders"
+        )
     if bool(options["user"]) != bool(options["password"]) or (options["user"] and options["tls"] == "no"):
         raise ValueError("give user and password together, and only with TLS")
     check_template(options["subject"])
@@ -145,21 +147,48 @@ async def _test(options: Options, job: Job) -> str:
     return await _perform({**options, "subject": "[Test] " + options["subject"]}, job)
 
 
-FORM = Form("Send an email", "Sends a short message about the event. The file is not attached.", {
-    "to": Input("To", f"Up to {MAX_RECIPIENTS} addresses, separated by commas.", example="ops@example.com"),
-    "subject": Input("Subject", "One line of text.", has_placeholders=True),
-    "body": Input("Text", "If empty, the text describes the event.", LINES, has_placeholders=True, is_advanced=True),
-    "server": Input("SMTP server", "HOST or HOST:PORT. If empty, the cluster's mail server is used.",
-                    example="smtp.example.com", is_advanced=True),
-    "from": Input("From", "An address without a display name. The cluster's mail server has a default.",
-                  example="files@example.com", is_advanced=True),
-    "tls": Input("Encryption", "STARTTLS never falls back to an unencrypted connection.", CHOICE,
-                 {"starttls": "STARTTLS (port 587)", "implicit": "Implicit TLS (port 465)", "no": "None (port 25)"},
-                 is_advanced=True),
-    "user": Input("User", "Only if this SMTP server requires a login, which needs encryption.", is_advanced=True),
-    "password": Input("Password", "The password of that user.", is_advanced=True),
-    "ca": CA,
-}, test="Sends one email to all recipients. Its subject begins with [Test].")
-KIND = Kind({"server": "", "from": "", "to": None, "subject": "{{rule}}: {{event}} {{path}}", "body": "",
-             **_OWN_SERVER}, _check, _describe, _perform, secrets=("password",), timeout_s=60, form=FORM, test=_test,
-            destination=_destination)
+FORM = Form(
+    "Send an email",
+    "Sends a short message about the event. The file is not attached.",
+    {
+        "to": Input("To", f"Up to {MAX_RECIPIENTS} addresses, separated by commas.", example="ops@example.com"),
+        "subject": Input("Subject", "One line of text.", has_placeholders=True),
+        "body": Input(
+            "Text", "If empty, the text describes the event.", LINES, has_placeholders=True, is_advanced=True
+        ),
+        "server": Input(
+            "SMTP server",
+            "HOST or HOST:PORT. If empty, the cluster's mail server is used.",
+            example="smtp.example.com",
+            is_advanced=True,
+        ),
+        "from": Input(
+            "From",
+            "An address without a display name. The cluster's mail server has a default.",
+            example="files@example.com",
+            is_advanced=True,
+        ),
+        "tls": Input(
+            "Encryption",
+            "STARTTLS never falls back to an unencrypted connection.",
+            CHOICE,
+            {"starttls": "STARTTLS (port 587)", "implicit": "Implicit TLS (port 465)", "no": "None (port 25)"},
+            is_advanced=True,
+        ),
+        "user": Input("User", "Only if this SMTP server requires a login, which needs encryption.", is_advanced=True),
+        "password": Input("Password", "The password of that user.", is_advanced=True),
+        "ca": CA,
+    },
+    test="Sends one email to all recipients. Its subject begins with [Test].",
+)
+KIND = Kind(
+    {"server": "", "from": "", "to": None, "subject": "{{rule}}: {{event}} {{path}}", "body": "", **_OWN_SERVER},
+    _check,
+    _describe,
+    _perform,
+    secrets=("password",),
+    timeout_s=60,
+    form=FORM,
+    test=_test,
+    destination=_destination,
+)

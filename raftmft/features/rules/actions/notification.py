@@ -39,11 +39,18 @@ def letter_of(subject: str, facts: Facts) -> Letter:
     if facts.get("batch") and facts["event"] == "upload":
         sentence = "A batch has arrived in {batch}."
     client = facts["address"] and f"{facts['address']}{facts['protocol'] and ', by '}{facts['protocol'].upper()}"
-    details = {"Details": "" if "{detail}" in sentence else facts["detail"],
-               "User": "" if "{user}" in sentence else facts["user"],
-               "Path": facts["file"] or facts["path"],
-               "Size": size_text(facts["size"]) if facts["size"] or facts["event"] == "upload" else "",
-               "Files": facts.get("batch") and f"{facts['count']} ({', '.join(facts['names'].splitlines())})",
-               "Client": client, "Time": time_text(int(datetime.fromisoformat(facts["time"]).timestamp()) * 1000)}
-    return Letter(subject, [sentence.format_map({**facts, "user": facts["user"] or "The cluster"})],
-                  items=[f"{name}: {value}" for name, value in details.items() if value], closing=closing)
+    details = {
+        "Details": "" if "{detail}" in sentence else facts["detail"],
+        "User": "" if "{user}" in sentence else facts["user"],
+        "Path": facts["file"] or facts["path"],
+        "Size": size_text(facts["size"]) if facts["size"] or facts["event"] == "upload" else "",
+        "Files": facts.get("batch") and f"{facts['count']} ({', '.join(facts['names'].splitlines())})",
+        "Client": client,
+        "Time": time_text(int(datetime.fromisoformat(facts["time"]).timestamp()) * 1000),
+    }
+    return Letter(
+        subject,
+        [sentence.format_map({**facts, "user": facts["user"] or "The cluster"})],
+        items=[f"{name}: {value}" for name, value in details.items() if value],
+        closing=closing,
+    )

@@ -47,8 +47,10 @@ def _check(key_kind: str, signer_kind: str, switch: str, options: Options) -> No
     is_yes(options, switch)
     for option, kind in (("key", key_kind), ("signer", signer_kind)):
         if options[option] and f"-----BEGIN PGP {kind} KEY BLOCK-----" not in options[option]:
-            raise ValueError(f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
-                             f"--export{'-secret-keys' * (kind == 'PRIVATE')}")
+            raise ValueError(
+                f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
+                f"--export{'-secret-keys' * (kind == 'PRIVATE')}"
+            )
 
 
 def _describe(verb: str, options: Options, facts: Facts) -> str:
@@ -105,8 +107,9 @@ async def _dearmor(gpg: Gpg, text: Reader, sink: Sink) -> None:
 async def _unwrap(gpg: Gpg, source: Reader, fingerprints: list[str], needs_mdc: bool, sink: Sink) -> None:
     message = EncryptedMessage(source)
     async with aclosing(message.packets()) as packets:
-        report = await gpg.run_on_message(*([] if needs_mdc else ["--ignore-mdc-error"]), "--unwrap", "--decrypt",
-                                          stdin=packets, sink=sink)
+        report = await gpg.run_on_message(
+            *([] if needs_mdc else ["--ignore-mdc-error"]), "--unwrap", "--decrypt", stdin=packets, sink=sink
+        )
     if not gpg_status.has_session_key(report):
         raise await _explain_missing_session_key(gpg, report, fingerprints)
     gpg_status.check_decryption(report, is_protected=message.is_protected, needs_mdc=needs_mdc)
@@ -121,15 +124,21 @@ async def _explain_missing_session_key(gpg: Gpg, report: Report, fingerprints: l
     if locked := [key for key in candidates if not await gpg.can_unlock(key)]:
         return gpg_status.wrong_passphrase(locked)
     if not recipients and report.has("NEED_PASSPHRASE_SYM"):
-        return Failed("the message is encrypted with a passphrase instead of a key, and passphrase= does not match; "
-                      "ask the sender to encrypt to your public key", final=True)
+        return Failed(
+            "the message is encrypted with a passphrase instead of a key, and passphrase= does not match; "
+            "ask the sender to encrypt to your public key",
+            final=True,
+        )
     if addressed or not recipients:
         return MalformedMessage()
     wanted = listed("a hidden recipient" if key_id == HIDDEN_RECIPIENT else key_id for key_id in recipients)
     parts = [part for key in keys for part in key.parts if part.has_secret]
     available = listed(part.key_id for part in parts if "e" in part.capabilities)
-    return Failed(f"no matching secret key: the message is encrypted to {wanted}, but key= has "
-                  f"{available or 'no decryption key'}; send the sender your current public key", final=True)
+    return Failed(
+        f"no matching secret key: the message is encrypted to {wanted}, but key= has "
+        f"{available or 'no decryption key'}; send the sender your current public key",
+        final=True,
+    )
 
 
 async def _read(packets: Reader, result: Sink, verifier: Sink | None) -> bool:
@@ -230,27 +239,54 @@ async def _test_encrypt(options: Options, job: Job) -> str:
 
 
 _PASSPHRASE = Input("Passphrase", "Only if the private key has one.")
-_DECRYPT_FORM = Form("Decrypt with PGP", "Decrypts the file and stores the result as a new file.", {
-    "key": Input("Your private key", "As exported by gpg --armor --export-secret-keys.", FILE),
-    "passphrase": _PASSPHRASE,
-    "signer": Input("Sender's public key", "If given, the file must be signed with this key.", FILE),
-    **RESULT_INPUTS,
-    "mdc": Input("Require integrity protection", "Without it, a manipulated message may go unnoticed.", FLAG,
-                 is_advanced=True),
-}, test="Checks the keys, the passphrase and the target. No file is changed.")
-_ENCRYPT_FORM = Form("Encrypt with PGP", "Encrypts the file and stores the result as a new file.", {
-    "key": Input("Recipients' public keys", "As exported by gpg --armor --export.", FILE),
-    "signer": Input("Your private key", "If given, the file is also signed with this key.", FILE),
-    "passphrase": _PASSPHRASE,
-    **RESULT_INPUTS,
-    "armor": Input("ASCII armor", "Writes text instead of binary data.", FLAG, is_advanced=True),
-}, test="Encrypts a sample text, discards the result, and checks the target. No file is changed.")
+_DECRYPT_FORM = Form(
+    "Decrypt with PGP",
+    "Decrypts the file and stores the result as a new file.",
+    {
+        "key": Input("Your private key", "As exported by gpg --armor --export-secret-keys.", FILE),
+        "passphrase": _PASSPHRASE,
+        "signer": Input("Sender's public key", "If given, the file must be signed with this key.", FILE),
+        **RESULT_INPUTS,
+        "mdc": Input(
+            "Require integrity protection",
+            "Without it, a manipulated message may go unnoticed.",
+            FLAG,
+            is_advanced=True,
+        ),
+    },
+    test="Checks the keys, the passphrase and the target. No file is changed.",
+)
+_ENCRYPT_FORM = Form(
+    "Encrypt with PGP",
+    "Encrypts the file and stores the result as a new file.",
+    {
+        "key": Input("Recipients' public keys", "As exported by gpg --armor --export.", FILE),
+        "signer": Input("Your private key", "If given, the file is also signed with this key.", FILE),
+        "passphrase": _PASSPHRASE,
+        **RESULT_INPUTS,
+        "armor": Input("ASCII armor", "Writes text instead of binary data.", FLAG, is_advanced=True),
+    },
+    test="Encrypts a sample text, discards the result, and checks the target. No file is changed.",
+)
 _OPTIONS = {"key": None, "signer": "", "passphrase": "", **RESULT_OPTIONS}
-_kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True,
-                destination=destination)
+_kind = partial(
+    Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True, destination=destination
+)
 KINDS = {
-    "decrypt": _kind({**_OPTIONS, "to": "{{stem}}", "mdc": "yes"}, partial(_check, "PRIVATE", "PUBLIC", "mdc"),
-                     partial(_describe, "decrypt"), _decrypt, form=_DECRYPT_FORM, test=_test_decrypt),
-    "encrypt": _kind({**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"}, partial(_check, "PUBLIC", "PRIVATE", "armor"),
-                     partial(_describe, "encrypt"), _encrypt, form=_ENCRYPT_FORM, test=_test_encrypt),
+    "decrypt": _kind(
+        {**_OPTIONS, "to": "{{stem}}", "mdc": "yes"},
+        partial(_check, "PRIVATE", "PUBLIC", "mdc"),
+        partial(_describe, "decrypt"),
+        _decrypt,
+        form=_DECRYPT_FORM,
+        test=_test_decrypt,
+    ),
+    "encrypt": _kind(
+        {**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"},
+        partial(_check, "PUBLIC", "PRIVATE", "armor"),
+        partial(_describe, "encrypt"),
+        _encrypt,
+        form=_ENCRYPT_FORM,
+        test=_test_encrypt,
+    ),
 }

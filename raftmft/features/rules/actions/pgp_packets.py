@@ -33,10 +33,14 @@ on the result do not cover padding and other data that is decompressed only to b
 DAMAGED = "the PGP message was manipulated, truncated or damaged; ask the sender to send it again, in binary mode"
 NOT_PGP = "the file is not a PGP message; check what the sender uploads, or narrow the rule with --names"
 NOT_ENCRYPTED = "the file is not encrypted (it may be only signed, or a key); ask the sender to encrypt it"
-EXTRA_DATA = ("the file contains other data before or after the encrypted message, so it may have been manipulated; "
-              "ask the sender for one message per file")
-TOO_MUCH_PADDING = ("the PGP message expands to far more data than the file that it contains; ask the sender to send "
-                    "it again without padding")
+EXTRA_DATA = (
+    "the file contains other data before or after the encrypted message, so it may have been manipulated; "
+    "ask the sender for one message per file"
+)
+TOO_MUCH_PADDING = (
+    "the PGP message expands to far more data than the file that it contains; ask the sender to send "
+    "it again without padding"
+)
 
 _SIGNATURE, _ONE_PASS_SIGNATURE, _COMPRESSED, _LITERAL = 2, 4, 8, 11
 _SESSION_KEYS = (1, 3)
@@ -71,6 +75,7 @@ class Reader:
                 if piece:
                     return piece
             return b""
+
         return cls(fetch)
 
     async def peek(self, size: int) -> bytes:

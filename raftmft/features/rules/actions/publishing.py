@@ -17,10 +17,16 @@ from raftmft.text.amounts import size_of
 
 RESULT_OPTIONS = {**TARGET_OPTIONS, "limit": "10GiB", "name": ""}
 """The options besides `to`."""
-RESULT_INPUTS = {**TARGET_INPUTS, "limit": Input("Maximum size", "The action fails if its result is larger.",
-                                                 is_advanced=True),
-                 "name": Input("Name of the result", "Unlike a target, a name keeps a private result private.",
-                               has_placeholders=True, is_advanced=True)}
+RESULT_INPUTS = {
+    **TARGET_INPUTS,
+    "limit": Input("Maximum size", "The action fails if its result is larger.", is_advanced=True),
+    "name": Input(
+        "Name of the result",
+        "Unlike a target, a name keeps a private result private.",
+        has_placeholders=True,
+        is_advanced=True,
+    ),
+}
 
 
 def check_result(options: Options) -> None:
@@ -54,6 +60,7 @@ async def publishing(options: Options, job: Job) -> AsyncIterator[Sink]:
 
 def discarding(job: Job) -> Job:
     """Returns a job whose result is discarded, for the test of an action."""
+
     async def discard(_path: str, pieces: AsyncIterator[bytes]) -> None:
         async for _piece in pieces:
             pass

@@ -83,13 +83,15 @@ def _check(options: Options) -> None:
         is_yes(options, name)
     check_template(to := options["to"])
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
-        raise ValueError("to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or "
-                         "backslashes")
+        raise ValueError(
+            "to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or backslashes"
+        )
     if options["connection"]:
         return
     if not pins_in(options["host_key"]):
-        raise ValueError("host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: "
-                         "fingerprint")
+        raise ValueError(
+            "host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: fingerprint"
+        )
     if not options["key"] and not options["password"]:
         raise ValueError("give key=@FILE or password=@FILE to log in with")
     if options["key"] and "PRIVATE KEY-----" not in options["key"]:
@@ -117,8 +119,9 @@ class _Link:
         self._latest = job.progress
         self._saved: str | None = job.progress
 
-    async def run(self, pusher: push_pool.Pusher, order: dict[str, object],
-                  first_answer_s: float = math.inf) -> tuple[str, str]:
+    async def run(
+        self, pusher: push_pool.Pusher, order: dict[str, object], first_answer_s: float = math.inf
+    ) -> tuple[str, str]:
         """Has a process carry out the order, and then releases or kills it. Returns its error or "", and the Fault.
 
         Raises ChildFailed, RaftmftError if progress that must be saved was not, and what reading the content raises.
@@ -136,8 +139,13 @@ class _Link:
                 await push_pool.current().release(pusher)
         return reason, fault
 
-    async def run_again(self, start: Callable[[], Awaitable[push_pool.Pusher]], order: dict[str, object],
-                        shared: push_pool.Reconnection, began_s: float) -> tuple[str, str]:
+    async def run_again(
+        self,
+        start: Callable[[], Awaitable[push_pool.Pusher]],
+        order: dict[str, object],
+        shared: push_pool.Reconnection,
+        began_s: float,
+    ) -> tuple[str, str]:
         """Like `run` with a new process, unless the login of another push has failed since `began_s`."""
         await shared.lock.acquire()
         with self._logging_in:
@@ -204,10 +212,15 @@ def _placement(options: Options, job: Job, server: list[object], path: bytes) ->
     target = path.hex()
     is_temporary = is_yes(options, "temporary")
     scope = _hashed(json.dumps([job.key, *server, target, is_temporary]))
-    return {"target": target, "overwrite": is_yes(options, "overwrite"),
-            "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
-            "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,
-            "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s"))}
+    return {
+        "target": target,
+        "overwrite": is_yes(options, "overwrite"),
+        "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
+        "backup": f".raftmft-{scope}.old.part",
+        "scope": scope,
+        "progress": job.progress,
+        "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s")),
+    }
 
 
 async def _order(options: Options, job: Job) -> dict[str, object]:
@@ -216,9 +229,14 @@ async def _order(options: Options, job: Job) -> dict[str, object]:
     route = await proxies.route(job.machine, job.settings, host, port)
     return {
         **_placement(options, job, [host, port, options["user"]], remote_path(options["to"], job.facts)),
-        "addresses": route.addresses, "proxy": route.proxy, "host": host, "port": port,
-        "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
-        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}
+        "addresses": route.addresses,
+        "proxy": route.proxy,
+        "host": host,
+        "port": port,
+        "pins": pins_in(options["host_key"]),
+        "ssh_rsa": is_yes(options, "ssh_rsa"),
+        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")},
+    }
 
 
 def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> dict[str, object]:
@@ -249,6 +267,7 @@ def _account_and_key(job: Job, endpoint: Endpoint | None, order: dict[str, objec
 
 async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
     """Like `_Link.run`, with a kept process or a new one."""
+
     async def start() -> push_pool.Pusher:
         return push_pool.Pusher(account, key, await _start(endpoint))
 
@@ -295,10 +314,14 @@ async def _perform(options: Options, job: Job) -> str:
         await link.save("")  # so that `event retry` sends the file again
     else:
         await link.save_for_next_attempt()
-    text = (f"connection {options['connection']}: {safe_text(reason, endpoint)}" if endpoint else
-            f"{options['server']}: {reason}")
-    raise Failed(text, final=fault == Fault.FINAL, unavailable=fault == Fault.SERVER,
-                 login_refused=fault == Fault.LOGIN)
+    text = (
+        f"connection {options['connection']}: {safe_text(reason, endpoint)}"
+        if endpoint
+        else f"{options['server']}: {reason}"
+    )
+    raise Failed(
+        text, final=fault == Fault.FINAL, unavailable=fault == Fault.SERVER, login_refused=fault == Fault.LOGIN
+    )
 
 
 def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
@@ -335,27 +358,66 @@ async def _test(options: Options, job: Job) -> str:
     return text
 
 
-FORM = Form("Push to a server", "Sends the file to an SFTP, FTPS or AS2 server, a bucket or a mounted directory.", {
-    "connection": Input("Connection", "A server from the Connections page. Without one, describe an SFTP server here.",
-                        CONNECTION),
-    "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),
-    "user": Input("User", "Your account on that server."),
-    "host_key": Input("Host key", "The server's public keys or SHA256: fingerprints. If this is empty, Test shows the "
-                      "server's fingerprint.", FILE),
-    "key": Input("Private key", "In OpenSSH or PEM format. Give a key, a password, or both.", FILE),
-    "passphrase": Input("Passphrase", "Only if the private key has one."),
-    "password": Input("Password", "The password of your account."),
-    "to": Input("Remote path", "End it with a slash to keep the file's name. Missing directories are created.",
-                has_placeholders=True),
-    "overwrite": Input("Replace an existing file", "Otherwise a different file with the same name is never replaced.",
-                       FLAG),
-    "temporary": Input("Upload under a temporary name", "Turn this off if the server does not allow renaming.", FLAG,
-                       is_advanced=True),
-    "ssh_rsa": Input("Allow SHA-1 signatures", "For old servers that support only ssh-rsa.", FLAG, is_advanced=True),
-}, test="Verifies the server, logs in, and looks at the remote directory. Nothing is written, so the permission to "
-        "write is not tested.")
-KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
-             "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no", "connection": ""}, _check,
-            _describe, _perform, secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True,
-            form=FORM, test=_test, destination=lambda options, _: f"to {_server(options)}",
-            replaced_by=dict.fromkeys(_SERVER_OPTIONS, "connection"))
+FORM = Form(
+    "Push to a server",
+    "Sends the file to an SFTP, FTPS or AS2 server, a bucket or a mounted directory.",
+    {
+        "connection": Input(
+            "Connection", "A server from the Connections page. Without one, describe an SFTP server here.", CONNECTION
+        ),
+        "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),
+        "user": Input("User", "Your account on that server."),
+        "host_key": Input(
+            "Host key",
+            "The server's public keys or SHA256: fingerprints. If this is empty, Test shows the server's fingerprint.",
+            FILE,
+        ),
+        "key": Input("Private key", "In OpenSSH or PEM format. Give a key, a password, or both.", FILE),
+        "passphrase": Input("Passphrase", "Only if the private key has one."),
+        "password": Input("Password", "The password of your account."),
+        "to": Input(
+            "Remote path",
+            "End it with a slash to keep the file's name. Missing directories are created.",
+            has_placeholders=True,
+        ),
+        "overwrite": Input(
+            "Replace an existing file", "Otherwise a different file with the same name is never replaced.", FLAG
+        ),
+        "temporary": Input(
+            "Upload under a temporary name",
+            "Turn this off if the server does not allow renaming.",
+            FLAG,
+            is_advanced=True,
+        ),
+        "ssh_rsa": Input(
+            "Allow SHA-1 signatures", "For old servers that support only ssh-rsa.", FLAG, is_advanced=True
+        ),
+    },
+    test="Verifies the server, logs in, and looks at the remote directory. Nothing is written, so the permission to "
+    "write is not tested.",
+)
+KIND = Kind(
+    {
+        "server": None,
+        "user": None,
+        "host_key": None,
+        "key": "",
+        "passphrase": "",
+        "password": "",
+        "to": "{{name}}",
+        "overwrite": "no",
+        "temporary": "yes",
+        "ssh_rsa": "no",
+        "connection": "",
+    },
+    _check,
+    _describe,
+    _perform,
+    secrets=("key", "passphrase", "password"),
+    timeout_s=TIMEOUT_S,
+    needs_file=True,
+    form=FORM,
+    test=_test,
+    destination=lambda options, _: f"to {_server(options)}",
+    replaced_by=dict.fromkeys(_SERVER_OPTIONS, "connection"),
+)

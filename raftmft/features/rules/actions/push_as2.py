@@ -79,20 +79,34 @@ class As2Push:
         if self._number and result.fault != Fault.LOGIN:
             job.connected()
         if result.state == AWAITING:
-            await self._epoch.value(As2Await(event.id, event.turn, self._number, 1000 * self._terms.wait_s, self._label,
-                                             self._result))
+            await self._epoch.value(
+                As2Await(event.id, event.turn, self._number, 1000 * self._terms.wait_s, self._label, self._result)
+            )
             return ""
         detail = safe_text(result.detail, endpoint)
         if self._number:
-            await self._commit(As2Verdict(self._number, self._mic, result.state, detail,
-                                          Proof(result.mdn, result.certificate) if result.mdn else None))
+            await self._commit(
+                As2Verdict(
+                    self._number,
+                    self._mic,
+                    result.state,
+                    detail,
+                    Proof(result.mdn, result.certificate) if result.mdn else None,
+                )
+            )
         if (message := messages.find(OUT, *ids)) and message.state in DELIVERED:
             return _answer(message, job)
-        raise Failed(f"{subject}: {detail}", final=result.fault == Fault.FINAL, retry_after_s=result.retry_after_s,
-                     unavailable=result.fault == Fault.SERVER, login_refused=result.fault == Fault.LOGIN)
+        raise Failed(
+            f"{subject}: {detail}",
+            final=result.fault == Fault.FINAL,
+            retry_after_s=result.retry_after_s,
+            unavailable=result.fault == Fault.SERVER,
+            login_refused=result.fault == Fault.LOGIN,
+        )
 
-    async def _run(self, account: str, order: dict[str, Any], ids: tuple[str, str, str], endpoint: Endpoint,
-                   job: Job) -> Result:
+    async def _run(
+        self, account: str, order: dict[str, Any], ids: tuple[str, str, str], endpoint: Endpoint, job: Job
+    ) -> Result:
         """Serves the requests of a kept or a new process. Raises RaftmftError."""
         pool, event = push_pool.current(), self._event
         async with aclosing(_twice(job)) as content, pool.borrowed(account, _SENDER, endpoint.client_modules) as child:
@@ -103,9 +117,20 @@ class As2Push:
                         answer = await anext(content)
                     case ["begin", mic, head, certificate, signature]:
                         signed = Proof(head, certificate, signature, is_base64=self._terms.base64)
-                        begun = await self._epoch.value(As2Sending(
-                            event.id, event.turn, event.member, self._result, self._terms.partner, *ids, mic,
-                            order["name"], self._terms.protection, signed))
+                        begun = await self._epoch.value(
+                            As2Sending(
+                                event.id,
+                                event.turn,
+                                event.member,
+                                self._result,
+                                self._terms.partner,
+                                *ids,
+                                mic,
+                                order["name"],
+                                self._terms.protection,
+                                signed,
+                            )
+                        )
                         self._number, self._mic, answer = begun["message"], mic, begun["state"]
                         if not endpoint.user:  # only the reply shows whether a login is accepted
                             job.connected()
@@ -132,6 +157,9 @@ async def _twice(job: Job) -> AsyncGenerator[bytes, None]:
 
 def _answer(message: Message, job: Job) -> str:
     if (message.size_bytes, message.digest) != (job.facts["size"], job.facts["digest"]):
-        raise Failed(f"AS2 message {message.id} has already delivered another version of this file; to send this "
-                     "one too, give it another name with to=, or run raftmft transfer resend", final=True)
+        raise Failed(
+            f"AS2 message {message.id} has already delivered another version of this file; to send this "
+            "one too, give it another name with to=, or run raftmft transfer resend",
+            final=True,
+        )
     return f"AS2 message {message.id} was {message.state}" + (message.detail and f": {message.detail}")

@@ -69,8 +69,10 @@ def _check_amqp(options: Options) -> None:
 
 
 def _describe_amqp(options: Options, facts: Facts) -> str:
-    return (f"publish to exchange '{options['exchange']}' at {_amqp_server(options)} as "
-            f"'{_routing_key(options, facts)}': {bodies.body(options, facts).decode()}")
+    return (
+        f"publish to exchange '{options['exchange']}' at {_amqp_server(options)} as "
+        f"'{_routing_key(options, facts)}': {bodies.body(options, facts).decode()}"
+    )
 
 
 async def _amqp_login(connection: Any, server: str, user: str) -> None:
@@ -79,17 +81,22 @@ async def _amqp_login(connection: Any, server: str, user: str) -> None:
     try:
         await connection.connect()
     except aiormq.ProbableAuthenticationError:
-        raise Failed(f"{server} rejected the authentication of '{clipped(user, 64)}' (ACCESS_REFUSED); check user and "
-                     "password", login_refused=True) from None
+        raise Failed(
+            f"{server} rejected the authentication of '{clipped(user, 64)}' (ACCESS_REFUSED); check user and password",
+            login_refused=True,
+        ) from None
     except aiormq.AuthenticationError:
-        raise Failed(f"{server} does not offer the SASL mechanism PLAIN; enable it on the broker",
-                     unavailable=True) from None
+        raise Failed(
+            f"{server} does not offer the SASL mechanism PLAIN; enable it on the broker", unavailable=True
+        ) from None
     except aiormq.AMQPConnectionError as error:
         if not isinstance(error.__cause__, asyncio.IncompleteReadError | ConnectionResetError):
             raise
         # AMQP 0-9-1 prescribes this reaction to a wrong password; the error message is RabbitMQ's extension.
-        raise Failed(f"{server} closed the connection during the login; check user and password, then port and "
-                     "tls", unavailable=True) from None
+        raise Failed(
+            f"{server} closed the connection during the login; check user and password, then port and tls",
+            unavailable=True,
+        ) from None
 
 
 async def _amqp(options: Options, job: Job) -> str:
@@ -105,19 +112,30 @@ async def _amqp(options: Options, job: Job) -> str:
                 trio.from_thread.run_sync(job.connected)
             else:
                 context = allowed_addresses.tls_context(options["ca"]) if has_tls else None
-                connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
-                                               context=context)
+                connection = aiormq.Connection(
+                    f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}", context=context
+                )
                 session.goodbye = connection.close
                 await _amqp_login(connection, server, options["user"])
                 trio.from_thread.run_sync(job.connected)
                 channel = session.client = await connection.channel(publisher_confirms=True, on_return_raises=True)
             await channel.basic_publish(
-                bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
-                properties=aiormq.spec.Basic.Properties(content_type=options["type"], delivery_mode=2,
-                                                        message_id=job.key, headers={**_test_headers(job)} or None))
+                bodies.body(options, job.facts),
+                exchange=options["exchange"],
+                routing_key=key,
+                mandatory=True,
+                properties=aiormq.spec.Basic.Properties(
+                    content_type=options["type"],
+                    delivery_mode=2,
+                    message_id=job.key,
+                    headers={**_test_headers(job)} or None,
+                ),
+            )
         except aiormq.InvalidFrameError:
-            raise Failed(f"{server} did not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
-                         "user's permissions") from None
+            raise Failed(
+                f"{server} did not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
+                "user's permissions"
+            ) from None
         except aiormq.PublishError:
             raise Failed(f"{server} has no queue for '{key}'; declare or bind one") from None
         except aiormq.DeliveryError:
@@ -181,11 +199,14 @@ async def _kafka(options: Options, job: Job) -> str:
         from raftmft.features.rules.actions import kafka_login
 
         client_options = {
-            "client_id": "raftmft", "request_timeout_ms": MAX_REQUEST_MS,
+            "client_id": "raftmft",
+            "request_timeout_ms": MAX_REQUEST_MS,
             "security_protocol": ("SASL_" if options["user"] else "") + ("SSL" if has_tls else "PLAINTEXT"),
             "ssl_context": allowed_addresses.tls_context(options["ca"]) if has_tls else None,
-            "sasl_mechanism": options["mechanism"].upper(), "sasl_plain_username": options["user"],
-            "sasl_plain_password": options["password"].rstrip("\r\n")}
+            "sasl_mechanism": options["mechanism"].upper(),
+            "sasl_plain_username": options["user"],
+            "sasl_plain_password": options["password"].rstrip("\r\n"),
+        }
         producer = aiokafka.AIOKafkaProducer(bootstrap_servers=_brokers(options), acks="all", **client_options)
         session.client, session.goodbye = producer, producer.stop
         try:
@@ -204,10 +225,15 @@ async def _kafka(options: Options, job: Job) -> str:
         trio.from_thread.run_sync(job.connected)
         try:
             stored = await session.client.send_and_wait(
-                options["topic"], bodies.body(options, job.facts),
+                options["topic"],
+                bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,
-                headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode()),
-                         *((name, value.encode()) for name, value in _test_headers(job).items())])
+                headers=[
+                    ("idempotency-key", job.key.encode()),
+                    ("content-type", options["type"].encode()),
+                    *((name, value.encode()) for name, value in _test_headers(job).items()),
+                ],
+            )
             answer = f"acknowledged at partition {stored.partition}, offset {stored.offset}"
         except aiokafka.errors.MessageSizeTooLargeError:
             raise Failed("the message is too large for the broker; shorten template=", bad_input=True) from None
@@ -218,36 +244,64 @@ async def _kafka(options: Options, job: Job) -> str:
 
 _TLS = Input("Use TLS", "Encrypts the connection and verifies the broker's certificate.", FLAG)
 _PASSWORD = Input("Password", "The password of that user.")
-_TEST = "Publishes one message, with the event \"test\" and the header raftmft-test: true. Consumers will receive it."
-_AMQP_FORM = Form("Publish to AMQP", "Publishes a message to an AMQP 0-9-1 broker, such as RabbitMQ.", {
-    "server": Input("Broker", "HOST or HOST:PORT.", example="mq.example.com"),
-    "tls": _TLS,
-    "user": Input("User", "The account on the broker."),
-    "password": _PASSWORD,
-    "exchange": Input("Exchange", "If empty, the routing key is the name of a queue.", example="amq.topic"),
-    "routing_key": Input("Routing key", "The message must reach at least one queue.", example="orders",
-                         has_placeholders=True),
-    "vhost": Input("Virtual host", "The virtual host on the broker.", is_advanced=True),
-    **bodies.INPUTS,
-    "ca": CA,
-}, _TEST)
-_KAFKA_FORM = Form("Publish to Kafka", "Publishes a message to a Kafka topic.", {
-    "server": Input("Brokers", "One or more of HOST or HOST:PORT, separated by commas.", example="k1.example.com"),
-    "tls": _TLS,
-    "topic": Input("Topic", "The name of the topic.", example="orders"),
-    "key": Input("Message key", "Messages with the same key go to the same partition.", has_placeholders=True),
-    "user": Input("User", "Only if the brokers require a SASL login."),
-    "password": _PASSWORD,
-    "mechanism": Input("SASL mechanism", "Applies only with a user.", CHOICE, {name: name for name in _MECHANISMS},
-                       is_advanced=True),
-    **bodies.INPUTS,
-    "ca": CA,
-}, _TEST)
+_TEST = 'Publishes one message, with the event "test" and the header raftmft-test: true. Consumers will receive it.'
+_AMQP_FORM = Form(
+    "Publish to AMQP",
+    "Publishes a message to an AMQP 0-9-1 broker, such as RabbitMQ.",
+    {
+        "server": Input("Broker", "HOST or HOST:PORT.", example="mq.example.com"),
+        "tls": _TLS,
+        "user": Input("User", "The account on the broker."),
+        "password": _PASSWORD,
+        "exchange": Input("Exchange", "If empty, the routing key is the name of a queue.", example="amq.topic"),
+        "routing_key": Input(
+            "Routing key", "The message must reach at least one queue.", example="orders", has_placeholders=True
+        ),
+        "vhost": Input("Virtual host", "The virtual host on the broker.", is_advanced=True),
+        **bodies.INPUTS,
+        "ca": CA,
+    },
+    _TEST,
+)
+_KAFKA_FORM = Form(
+    "Publish to Kafka",
+    "Publishes a message to a Kafka topic.",
+    {
+        "server": Input("Brokers", "One or more of HOST or HOST:PORT, separated by commas.", example="k1.example.com"),
+        "tls": _TLS,
+        "topic": Input("Topic", "The name of the topic.", example="orders"),
+        "key": Input("Message key", "Messages with the same key go to the same partition.", has_placeholders=True),
+        "user": Input("User", "Only if the brokers require a SASL login."),
+        "password": _PASSWORD,
+        "mechanism": Input(
+            "SASL mechanism",
+            "Applies only with a user.",
+            CHOICE,
+            {name: name for name in _MECHANISMS},
+            is_advanced=True,
+        ),
+        **bodies.INPUTS,
+        "ca": CA,
+    },
+    _TEST,
+)
 KINDS = {
-    "amqp": Kind({**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
-                 _check_amqp, _describe_amqp, _amqp, secrets=("password",), destination=_amqp_destination,
-                 form=_AMQP_FORM),
-    "kafka": Kind({**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
-                  _check_kafka, _describe_kafka, _kafka, secrets=("password",), form=_KAFKA_FORM,
-                  destination=lambda options, _: f"to topic {options['topic']} at {options['server']}"),
+    "amqp": Kind(
+        {**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
+        _check_amqp,
+        _describe_amqp,
+        _amqp,
+        secrets=("password",),
+        destination=_amqp_destination,
+        form=_AMQP_FORM,
+    ),
+    "kafka": Kind(
+        {**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
+        _check_kafka,
+        _describe_kafka,
+        _kafka,
+        secrets=("password",),
+        form=_KAFKA_FORM,
+        destination=lambda options, _: f"to topic {options['topic']} at {options['server']}",
+    ),
 }

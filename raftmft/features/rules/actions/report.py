@@ -38,8 +38,10 @@ def _check(options: Options) -> None:
 
 
 def _describe(options: Options, _facts: Facts) -> str:
-    return (f"mail the report of the last {options['period']} on {options['partner']} to {options['to']} via "
-            f"{mail.server_text(options)}")
+    return (
+        f"mail the report of the last {options['period']} on {options['partner']} to {options['to']} via "
+        f"{mail.server_text(options)}"
+    )
 
 
 def _destination(options: Options, facts: Facts) -> str:
@@ -69,9 +71,16 @@ async def _send(options: Options, job: Job, prefix: str) -> str:
         raise Failed(str(refusal), final=True) from None
     message = MIMEMultipart()
     note = fill(options["body"], job.facts, one_line)
-    message.attach(MIMEMultipart("alternative", None, [
-        MIMEText((note and f"{note}\n\n") + formats.as_text(report), "plain", "utf-8"),
-        MIMEText(formats.as_html(report, note), "html", "utf-8")]))
+    message.attach(
+        MIMEMultipart(
+            "alternative",
+            None,
+            [
+                MIMEText((note and f"{note}\n\n") + formats.as_text(report), "plain", "utf-8"),
+                MIMEText(formats.as_html(report, note), "html", "utf-8"),
+            ],
+        )
+    )
     table = MIMEText(formats.as_csv(report), "csv", "utf-8")
     table.add_header("Content-Disposition", "attachment", filename=formats.filename_of(report, partner, "csv"))
     message.attach(table)
@@ -88,16 +97,34 @@ async def _test(options: Options, job: Job) -> str:
 
 
 _MAIL = mail.FORM.inputs
-FORM = Form("Mail a partner's report", "Sends one partner's volumes, failures and misses of the last day or week. "
-            "It needs the trigger schedule.", {
-    "partner": Input("Partner", "The user whom the report is about.", example="acme"),
-    "period": Input("Period", "The last one that has ended when the rule runs.", CHOICE,
-                    {DAY: "Day", WEEK: "Week (Monday to Sunday)"}),
-    "zone": Input("Time zone", "Where days begin. If empty, the zone of the schedule.", example="Europe/Berlin"),
-    **_MAIL,
-    "subject": replace(_MAIL["subject"], help="If empty, the subject names the period and the partner.",
-                       is_advanced=True),
-    "body": Input("Introduction", "A text above the report.", LINES, has_placeholders=True, is_advanced=True),
-}, test="Sends the latest report to all recipients. Its subject begins with [Test].")
-KIND = Kind({"partner": None, "period": DAY, "zone": "", **mail.KIND.options, "subject": ""}, _check, _describe,
-            _perform, secrets=mail.KIND.secrets, timeout_s=TIMEOUT_S, form=FORM, test=_test, destination=_destination)
+FORM = Form(
+    "Mail a partner's report",
+    "Sends one partner's volumes, failures and misses of the last day or week. It needs the trigger schedule.",
+    {
+        "partner": Input("Partner", "The user whom the report is about.", example="acme"),
+        "period": Input(
+            "Period",
+            "The last one that has ended when the rule runs.",
+            CHOICE,
+            {DAY: "Day", WEEK: "Week (Monday to Sunday)"},
+        ),
+        "zone": Input("Time zone", "Where days begin. If empty, the zone of the schedule.", example="Europe/Berlin"),
+        **_MAIL,
+        "subject": replace(
+            _MAIL["subject"], help="If empty, the subject names the period and the partner.", is_advanced=True
+        ),
+        "body": Input("Introduction", "A text above the report.", LINES, has_placeholders=True, is_advanced=True),
+    },
+    test="Sends the latest report to all recipients. Its subject begins with [Test].",
+)
+KIND = Kind(
+    {"partner": None, "period": DAY, "zone": "", **mail.KIND.options, "subject": ""},
+    _check,
+    _describe,
+    _perform,
+    secrets=mail.KIND.secrets,
+    timeout_s=TIMEOUT_S,
+    form=FORM,
+    test=_test,
+    destination=_destination,
+)

@@ -67,20 +67,28 @@ BLOCKING_STATUS = (403, 451)
 _CONTAINER_VIOLATION = re.compile(r"\btype\s*=\s*2\b", re.IGNORECASE)
 _NAME_HEADERS = ("x-virus-id", "x-virus-name", "x-fsecure-infection-name")
 _RESULT_HEADERS = ("x-response-info", "x-fsecure-scan-result")
-_REASON_HEADERS = ("x-response-desc", "x-response-description", "x-blocked-reason", "x-block-reason",
-                   "x-mwg-block-reason", "x-blocked")
+_REASON_HEADERS = (
+    "x-response-desc",
+    "x-response-description",
+    "x-blocked-reason",
+    "x-block-reason",
+    "x-mwg-block-reason",
+    "x-blocked",
+)
 _THREAT_HEADERS = ("x-infection-found", *_NAME_HEADERS, "x-violations-found")
 
 _NOTHING_FOUND = re.compile(
     r"|0|no|none|null|nil|n a|false|ok|passed|allowed|success|not (found|detected|infected)|"
     r"((file|content) (is )?)?clean|nothing (found|detected)|"
-    r"no ?(known )?(threat|virus|viruse|malware|infection|violation|error)s?( (was|were))?( (found|detected))?")
+    r"no ?(known )?(threat|virus|viruse|malware|infection|violation|error)s?( (was|were))?( (found|detected))?"
+)
 _FAILURE = re.compile(
     r"\b(errors?|fail(s|ed|ures?)?|time ?out|timed out|unavailable|busy|overloaded|licen[cs]e[ds]?|unlicensed|expired|"
     r"aborted|cancell?ed|skipped|bypassed|unscann(ed|able)|not (be )?(scanned|scannable|supported|available|checked)|"
     r"(unable to|can ?not|can t|could not|couldn t) (scan|connect|process|open|read|load)|unsupported|"
     r"encrypted|password|corrupt(ed)?|malformed|exceed(s|ed)|too (large|big|many|deep)|size limit|container|"
-    r"out of memory|missing|unauthori[sz]ed|authentication)\b")
+    r"out of memory|missing|unauthori[sz]ed|authentication)\b"
+)
 _DETECTION = re.compile(r"(?<!no )(?<!not )\b(infect(ed|ion)|(virus|malware|threat)( was)? (found|detected))\b")
 _SIGNATURE_NAME = re.compile(r"\S*\w[./!]\w\S*")
 _CLAMAV_UNSCANNED = re.compile(r"Heuristics\.(Limits\.Exceeded|Encrypted)\b")
@@ -106,8 +114,11 @@ def from_status(icap: Head) -> ScanResult:
     """Judges a response that has neither a finding nor an encapsulated HTTP response."""
     if icap.status == 204:
         return _accepted(icap)
-    return ScanResult(Outcome.INCONCLUSIVE, f"the scanner answered {icap.status} without a verdict; check the service "
-                                            "name in the url and the scanner's log")
+    return ScanResult(
+        Outcome.INCONCLUSIVE,
+        f"the scanner answered {icap.status} without a verdict; check the service "
+        "name in the url and the scanner's log",
+    )
 
 
 def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
@@ -118,11 +129,15 @@ def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
         return _unscanned(f"HTTP {http.status} {http.phrase}")
     if http.status == 200 and body is Body.TRUNCATED:
         return _unscanned("it returned only part of the file")
-    says_clean = [*icap.values(*_THREAT_HEADERS), *http.values(*_THREAT_HEADERS),
-                  *filter(_is_nothing, icap.values(*_RESULT_HEADERS))]
+    says_clean = [
+        *icap.values(*_THREAT_HEADERS),
+        *http.values(*_THREAT_HEADERS),
+        *filter(_is_nothing, icap.values(*_RESULT_HEADERS)),
+    ]
     if any(says_clean):
-        return ScanResult(Outcome.INCONCLUSIVE, "the scanner reported no threat, but blocked or changed the file; see "
-                                                "its log")
+        return ScanResult(
+            Outcome.INCONCLUSIVE, "the scanner reported no threat, but blocked or changed the file; see its log"
+        )
     text = _words(_MARKUP.sub(" ", page))
     if (failure := _FAILURE.search(text)) and not _DETECTION.search(text):
         return _unscanned(f"its response page says '{failure[0]}'")

@@ -60,8 +60,9 @@ def headers_of(text: str) -> dict[str, str]:
 def _url(options: Options, facts: Facts) -> str:
     url = fill(options["url"], facts, partial(quote, safe=""))
     if {".", ".."} & set(urlsplit(url).path.split("/")):  # receivers resolve these, however they are encoded
-        raise Failed("the url's path contains a name that consists only of dots; move the placeholder to the query",
-                     final=True)
+        raise Failed(
+            "the url's path contains a name that consists only of dots; move the placeholder to the query", final=True
+        )
     return url
 
 
@@ -80,12 +81,15 @@ def _check(options: Options) -> None:
 def _warnings(options: Options) -> list[str]:
     secret = options["secret"].strip()
     if secret == _SECRET_PREFIX:
-        return ["the secret has no key after whsec_, so anyone can forge signatures; generate one with "
-                "raftmft rule secret"]
+        return [
+            "the secret has no key after whsec_, so anyone can forge signatures; generate one with raftmft rule secret"
+        ]
     if secret and not secret.startswith(_SECRET_PREFIX):
-        return ["the secret does not begin with whsec_, so Standard Webhooks libraries reject the signatures; generate "
-                "one with raftmft rule secret, or give the receiver whsec_ followed by the base64 of the current one "
-                "(without its trailing newline)"]
+        return [
+            "the secret does not begin with whsec_, so Standard Webhooks libraries reject the signatures; generate "
+            "one with raftmft rule secret, or give the receiver whsec_ followed by the base64 of the current one "
+            "(without its trailing newline)"
+        ]
     return []
 
 
@@ -101,21 +105,38 @@ def _destination(options: Options, _facts: Facts) -> str:
 async def _perform(options: Options, job: Job) -> str:
     url, body = _url(options, job.facts), bodies.body(options, job.facts)
     key, now = http.header_text(job.key), str(int(time.time()))
-    headers = {name: fill(value, job.facts, http.header_text).strip()
-               for name, value in headers_of(options["headers"]).items()}
+    headers = {
+        name: fill(value, job.facts, http.header_text).strip() for name, value in headers_of(options["headers"]).items()
+    }
     headers |= {"content-type": options["type"], "idempotency-key": key, "webhook-id": key, "webhook-timestamp": now}
     if secret := options["secret"].strip():
         mac = hmac.digest(_signing_key(secret), f"{key}.{now}.".encode() + body, "sha256")
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
     # The response body is not read, so that a rule cannot be used to view pages in a private network.
-    answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
-                                proxy=proxy.parse(options["proxy"]), may_forward=True, is_repeatable=True,
-                                connected=job.connected)
+    answer = await http.request(
+        job.machine,
+        job.settings,
+        "POST",
+        url,
+        headers,
+        body,
+        ca=options["ca"],
+        most_bytes=0,
+        proxy=proxy.parse(options["proxy"]),
+        may_forward=True,
+        is_repeatable=True,
+        connected=job.connected,
+    )
     if answer.status // 100 != 2:
-        raise Failed(_error_message(url, answer.status, answer.forwarder), final=answer.status == 410,
-                     bad_input=answer.status in _BAD_INPUT and not answer.retry_after_s,
-                     retry_after_s=answer.retry_after_s, unavailable=answer.status in _UNAVAILABLE,
-                     answer=answer.status_text, is_local=answer.may_be_from_proxy and answer.status in PROXY_REFUSALS)
+        raise Failed(
+            _error_message(url, answer.status, answer.forwarder),
+            final=answer.status == 410,
+            bad_input=answer.status in _BAD_INPUT and not answer.retry_after_s,
+            retry_after_s=answer.retry_after_s,
+            unavailable=answer.status in _UNAVAILABLE,
+            answer=answer.status_text,
+            is_local=answer.may_be_from_proxy and answer.status in PROXY_REFUSALS,
+        )
     return answer.status_text
 
 
@@ -124,9 +145,11 @@ def _error_message(url: str, status: int, forwarder: str) -> str:
     if status // 100 == 3:
         return f"{parts.netloc} answered {status}; redirects are not followed, so give the final url"
     if forwarder:  # without a tunnel, the proxy's own answers look like the receiver's
-        hint = {401: "check the proxy's credentials and those in headers=",
-                403: "check that the proxy allows this host and port, and the receiver's log",
-                502: "check that the proxy can reach the receiver"}.get(status, "see the logs of both")
+        hint = {
+            401: "check the proxy's credentials and those in headers=",
+            403: "check that the proxy allows this host and port, and the receiver's log",
+            502: "check that the proxy can reach the receiver",
+        }.get(status, "see the logs of both")
         return f"{forwarder} or {parts.netloc} behind it answered {status}; {hint}"
     return f"{parts.netloc} answered {status}; see its log"
 
@@ -136,17 +159,37 @@ async def _test(options: Options, job: Job) -> str:
 
 
 HEADERS = Input("Additional headers", "One per line, such as Authorization: Bearer TOKEN.", LINES, is_advanced=True)
-FORM = Form("Call a webhook", "Sends a signed HTTP POST request that describes the event.", {
-    "url": Input("URL", "Anyone who can view the rule can see the URL, so put credentials in the headers.",
-                 example="https://erp.example.com/orders", has_placeholders=True),
-    "secret": Input("Signing secret", "A Standard Webhooks secret, which begins with whsec_. Without one, requests are "
-                    "not signed."),
-    "headers": replace(HEADERS, has_placeholders=True),
-    **bodies.INPUTS,
-    "proxy": Input("Proxy", "An HTTP proxy instead of the host's, as http://[USER:PASSWORD@]HOST:PORT.",
-                   is_advanced=True),
-    "ca": CA,
-}, test="Sends one request to the URL, with the event \"test\" and the header Raftmft-Test: true.")
-KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
-            _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings,
-            destination=_destination, form=FORM, test=_test)
+FORM = Form(
+    "Call a webhook",
+    "Sends a signed HTTP POST request that describes the event.",
+    {
+        "url": Input(
+            "URL",
+            "Anyone who can view the rule can see the URL, so put credentials in the headers.",
+            example="https://erp.example.com/orders",
+            has_placeholders=True,
+        ),
+        "secret": Input(
+            "Signing secret",
+            "A Standard Webhooks secret, which begins with whsec_. Without one, requests are not signed.",
+        ),
+        "headers": replace(HEADERS, has_placeholders=True),
+        **bodies.INPUTS,
+        "proxy": Input(
+            "Proxy", "An HTTP proxy instead of the host's, as http://[USER:PASSWORD@]HOST:PORT.", is_advanced=True
+        ),
+        "ca": CA,
+    },
+    test='Sends one request to the URL, with the event "test" and the header Raftmft-Test: true.',
+)
+KIND = Kind(
+    {"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
+    _check,
+    _describe,
+    _perform,
+    secrets=("secret", "headers", "proxy"),
+    warnings=_warnings,
+    destination=_destination,
+    form=FORM,
+    test=_test,
+)

@@ -89,5 +89,6 @@ def _decoded(entry: Entry, encoding: str) -> bytes:
     try:
         return entry.raw_name.decode(encoding).encode()
     except UnicodeError:
-        raise BadArchive(f"the name {entry.shown} is not valid {encoding}; set encoding= to the sender's code "
-                         "page") from None
+        raise BadArchive(
+            f"the name {entry.shown} is not valid {encoding}; set encoding= to the sender's code page"
+        ) from None

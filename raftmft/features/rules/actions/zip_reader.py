@@ -129,8 +129,11 @@ class ZipReader:
                 has_more = True
                 while has_more and not inflater.eof:
                     try:
-                        piece = data if entry.method == _STORED else await trio.to_thread.run_sync(
-                            inflater.decompress, data, CHUNK_SIZE)
+                        piece = (
+                            data
+                            if entry.method == _STORED
+                            else await trio.to_thread.run_sync(inflater.decompress, data, CHUNK_SIZE)
+                        )
                     except (zlib.error, ValueError):
                         raise _damaged(f"{entry.shown} cannot be decompressed") from None
                     size, crc = size + len(piece), zlib.crc32(piece, crc)
@@ -177,16 +180,30 @@ class ZipReader:
                     raise _damaged("another archive is appended to it")
                 return count, start, end
             if (start + size - end) % (1 << 32) == 0:  # macOS's Archive Utility lets the offsets overflow
-                raise BadArchive("the archive has over 4 GiB but does not use Zip64; ask the sender to create it with "
-                                 "another program, such as 7-Zip")
+                raise BadArchive(
+                    "the archive has over 4 GiB but does not use Zip64; ask the sender to create it with "
+                    "another program, such as 7-Zip"
+                )
         if await self._read(0, min(2, self._size)) == b"PK":
             raise _damaged("it is truncated, or was altered in transit")
         raise BadArchive("the file is not a zip archive; ask the sender for one, or narrow the rule with --names")
 
     async def _entry_at(self, position: int) -> tuple[Entry, int]:
         """Returns a record of the central directory, and the offset of the next one."""
-        (signature, system, flags, method, crc, packed_size, size, name_bytes, extra_bytes, comment_bytes, attributes,
-         offset) = _CENTRAL.unpack(await self._read(position, _CENTRAL.size))
+        (
+            signature,
+            system,
+            flags,
+            method,
+            crc,
+            packed_size,
+            size,
+            name_bytes,
+            extra_bytes,
+            comment_bytes,
+            attributes,
+            offset,
+        ) = _CENTRAL.unpack(await self._read(position, _CENTRAL.size))
         if signature != b"PK\1\2":
             raise _damaged("its list of entries is inconsistent")
         position += _CENTRAL.size
@@ -201,8 +218,16 @@ class ZipReader:
         if (path := fields.get(_UNICODE_PATH_FIELD, b""))[:5] == b"\1" + zlib.crc32(name).to_bytes(4, "little"):
             utf8_name = path[5:] or name
         file_type = stat.S_IFMT(attributes >> 16) if system in _UNIX_SYSTEMS else 0
-        entry = Entry(name, utf8_name, stat.S_IFDIR if attributes & _DOS_DIRECTORY else file_type, method, crc,
-                      numbers[0], numbers[1], numbers[2])
+        entry = Entry(
+            name,
+            utf8_name,
+            stat.S_IFDIR if attributes & _DOS_DIRECTORY else file_type,
+            method,
+            crc,
+            numbers[0],
+            numbers[1],
+            numbers[2],
+        )
         if max(name_bytes, len(utf8_name or b"")) > MAX_NAME_BYTES:
             raise BadArchive(f"the path {entry.shown} has over {MAX_NAME_BYTES} bytes; ask the sender to shorten it")
         if flags & _ENCRYPTED_FLAGS:
@@ -210,14 +235,18 @@ class ZipReader:
         elif self._password and entry.size:  # anyone could have added it; programs do not encrypt empty entries
             raise BadArchive(f"{entry.shown} is not encrypted; ask the sender to encrypt it, or omit password=")
         if (method := entry.method) not in (_STORED, _DEFLATED, _DEFLATED_64):
-            raise BadArchive(f"{entry.shown} is compressed with {_OTHER_METHODS.get(method, f'method {method}')}, "
-                             "which is not supported; ask the sender to use Deflate")
+            raise BadArchive(
+                f"{entry.shown} is compressed with {_OTHER_METHODS.get(method, f'method {method}')}, "
+                "which is not supported; ask the sender to use Deflate"
+            )
         return entry, position + name_bytes + extra_bytes + comment_bytes
 
     def _read_encryption(self, entry: Entry, field: bytes) -> None:
         if entry.method != _AES or len(field) < _AES_HEADER.size:
-            raise BadArchive(f"{entry.shown} is encrypted with ZipCrypto or another unsupported method; ask the sender "
-                             "to use AES-256, as 7-Zip and WinZip offer it")
+            raise BadArchive(
+                f"{entry.shown} is encrypted with ZipCrypto or another unsupported method; ask the sender "
+                "to use AES-256, as 7-Zip and WinZip offer it"
+            )
         if not self._password:
             raise BadArchive(f"{entry.shown} is encrypted; set password=, then retry the event")
         version, strength, entry.method = _AES_HEADER.unpack_from(field)

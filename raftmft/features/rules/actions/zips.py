@@ -97,28 +97,54 @@ async def _test_unzip(options: Options, job: Job) -> str:
 
 
 _TEST = "Checks that the target's folder or user exists and that no file is in the way. No file is changed."
-_ZIP_FORM = Form("Pack into a zip archive", "Compresses the file and stores the archive as a new file.", RESULT_INPUTS,
-                 _TEST)
-_UNZIP_FORM = Form("Unpack a zip archive", "Checks the whole archive, and then stores its files. Each counts as an "
-                   "upload for other rules.", {
-    **RESULT_INPUTS,
-    "to": replace(RESULT_INPUTS["to"], label="Target directory", example="/:work/{{stem}}/",
-                  help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory. Enter a single dot "
-                       "for that directory itself."),
-    "limit": replace(RESULT_INPUTS["limit"], help="The action fails if the unpacked files are larger in total."),
-    "password": Input("Password", "For archives that are encrypted with AES. Unencrypted files are then refused."),
-    "entries": Input("Maximum entries", "The action fails if the archive has more files and directories.",
-                     is_advanced=True),
-    "encoding": Input("Code page of names", "For names that are not UTF-8, such as cp850, cp866, cp932 or gbk.",
-                      is_advanced=True),
-}, _TEST)
+_ZIP_FORM = Form(
+    "Pack into a zip archive", "Compresses the file and stores the archive as a new file.", RESULT_INPUTS, _TEST
+)
+_UNZIP_FORM = Form(
+    "Unpack a zip archive",
+    "Checks the whole archive, and then stores its files. Each counts as an upload for other rules.",
+    {
+        **RESULT_INPUTS,
+        "to": replace(
+            RESULT_INPUTS["to"],
+            label="Target directory",
+            example="/:work/{{stem}}/",
+            help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory. Enter a single dot "
+            "for that directory itself.",
+        ),
+        "limit": replace(RESULT_INPUTS["limit"], help="The action fails if the unpacked files are larger in total."),
+        "password": Input("Password", "For archives that are encrypted with AES. Unencrypted files are then refused."),
+        "entries": Input(
+            "Maximum entries", "The action fails if the archive has more files and directories.", is_advanced=True
+        ),
+        "encoding": Input(
+            "Code page of names", "For names that are not UTF-8, such as cp850, cp866, cp932 or gbk.", is_advanced=True
+        ),
+    },
+    _TEST,
+)
 KINDS = {
-    "zip": Kind({"to": "{{name}}.zip", **RESULT_OPTIONS}, check_result,
-                lambda options, facts: f"zip {facts['file']} {destination(options, facts)}", _zip, timeout_s=3600,
-                needs_file=True, form=_ZIP_FORM, test=probe_target, destination=destination),
-    "unzip": Kind({"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437", "password": ""},
-                  _check_unzip,
-                  lambda options, facts: f"unzip {facts['file']} to {directory_of(options, facts)}/", None,
-                  timeout_s=3600, needs_file=True, form=_UNZIP_FORM, test=_test_unzip, secrets=("password",),
-                  destination=lambda options, facts: f"to {directory_of(options, facts)}/"),
+    "zip": Kind(
+        {"to": "{{name}}.zip", **RESULT_OPTIONS},
+        check_result,
+        lambda options, facts: f"zip {facts['file']} {destination(options, facts)}",
+        _zip,
+        timeout_s=3600,
+        needs_file=True,
+        form=_ZIP_FORM,
+        test=probe_target,
+        destination=destination,
+    ),
+    "unzip": Kind(
+        {"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437", "password": ""},
+        _check_unzip,
+        lambda options, facts: f"unzip {facts['file']} to {directory_of(options, facts)}/",
+        None,
+        timeout_s=3600,
+        needs_file=True,
+        form=_UNZIP_FORM,
+        test=_test_unzip,
+        secrets=("password",),
+        destination=lambda options, facts: f"to {directory_of(options, facts)}/",
+    ),
 }

@@ -64,8 +64,11 @@ class Planner:
         plan, transfer = self._plan, self._plan.transfer
         if transfer.result != OK:
             state = f"has failed ({transfer.reason})" if transfer.reason else f"is {transfer.result}"
-            raise Refuse(Code.CONFLICT, f"transfer {transfer.id} {state}, and only a completed transfer can be sent "
-                                        f"again; see raftmft transfer show {transfer.id}")
+            raise Refuse(
+                Code.CONFLICT,
+                f"transfer {transfer.id} {state}, and only a completed transfer can be sent "
+                f"again; see raftmft transfer show {transfer.id}",
+            )
         if transfer.kind == DOWNLOAD and name:
             raise Refuse(Code.INVALID, f"transfer {transfer.id} is a download; omit the rule, or give the upload's ID")
         if transfer.kind == DOWNLOAD:
@@ -74,19 +77,28 @@ class Planner:
         lineage = Lineage(self._db, self._no)
         name = name or self._only_rule(lineage)
         if (rule := self._rules.get(name)) is None:
-            raise Refuse(Code.NOT_FOUND, f"there is no rule {name}{' any more' * (name in lineage.handled)}; choose "
-                                         "one of raftmft rule list with --rule")
+            raise Refuse(
+                Code.NOT_FOUND,
+                f"there is no rule {name}{' any more' * (name in lineage.handled)}; choose "
+                "one of raftmft rule list with --rule",
+            )
         plan.rule = rule
-        plan.followers = [self._rules[other] for other, events in lineage.handled.items()
-                          if other in self._rules and any(name in stay.chain for _, stay in events)]
+        plan.followers = [
+            self._rules[other]
+            for other, events in lineage.handled.items()
+            if other in self._rules and any(name in stay.chain for _, stay in events)
+        ]
         self._check_finished(lineage, {name, *(one.name for one in plan.followers if not is_batched(one.spec))})
         events = lineage.handled.get(name, [])
         plan.handled_at = events[0][1].raft_index if events else 0
         if is_batched(rule.spec):
             self._plan_batch(rule, list({stay.location: event for event, stay in events}.values()))
         elif events and self._batches.of(events[0][0], 1) and not events[0][1].content.size:
-            raise Refuse(Code.CONFLICT, f"this may be the marker of a batch, and rule {name} no longer has batches; "
-                                        "restore that setting, or use raftmft rule run")
+            raise Refuse(
+                Code.CONFLICT,
+                f"this may be the marker of a batch, and rule {name} no longer has batches; "
+                "restore that setting, or use raftmft rule run",
+            )
         else:
             stays = [stay for _, stay in events] or [lineage.stay_at(transfer.location) or lineage.first]
             # Only a rule makes several files of one upload. A client's further events are those of its renames.
@@ -94,38 +106,55 @@ class Planner:
             plan.files = [self._file(lineage, stay) for stay in stays]
         for upload in sorted({one.key for one in plan.files}):
             self._warn_of_recalls(upload)
-        plan.impact.warnings += [f"It was already sent again at {iso(time_ms)} by {actor}."
-                                 for time_ms, actor in lineage.resends[-1:]]
+        plan.impact.warnings += [
+            f"It was already sent again at {iso(time_ms)} by {actor}." for time_ms, actor in lineage.resends[-1:]
+        ]
         recorded_since = json.loads(self._db.execute("SELECT state FROM position").fetchone()[0])["level_14_idx"]
         plan.has_old_correction = any(one.record_index < recorded_since for one in plan.corrections)
         return plan
 
     def _only_rule(self, lineage: Lineage) -> str:
         """A chained rule is no choice, because it follows its predecessor again, unless it has batches."""
-        names = [name for name, events in lineage.handled.items()
-                 if (name not in self._rules or trigger_of(self._rules[name]))
-                 and (not events[0][1].chain or self._batches.of(events[0][0], 1))]
-        pushing = [name for name in lineage.handled  # a removed rule may have pushed
-                   if name not in self._rules or "push" in map(kind_of, self._rules[name].spec["actions"])]
+        names = [
+            name
+            for name, events in lineage.handled.items()
+            if (name not in self._rules or trigger_of(self._rules[name]))
+            and (not events[0][1].chain or self._batches.of(events[0][0], 1))
+        ]
+        pushing = [
+            name
+            for name in lineage.handled  # a removed rule may have pushed
+            if name not in self._rules or "push" in map(kind_of, self._rules[name].spec["actions"])
+        ]
         if len(pushing) == 1 and pushing[0] in names:
-            self._plan.impact.lines += [f"Rule {name} does not run, unless you choose it with --rule."
-                                        for name in names if name not in pushing]
+            self._plan.impact.lines += [
+                f"Rule {name} does not run, unless you choose it with --rule." for name in names if name not in pushing
+            ]
             return pushing[0]
         if len(names) > 1:
-            raise Refuse(Code.CONFLICT, f"several rules have handled this file ({some_of(names)}); choose one with "
-                                        "--rule")
+            raise Refuse(
+                Code.CONFLICT, f"several rules have handled this file ({some_of(names)}); choose one with --rule"
+            )
         if names:
             return names[0]
         self._check_finished(lineage, None)
-        row = self._db.execute("SELECT idx, ordinal FROM transfers WHERE upload = ? AND result = 'ok' ORDER BY idx "
-                               "DESC LIMIT 1", (self._no,)).fetchone()
-        raise Refuse(Code.CONFLICT, "no rule has handled this upload; choose one with --rule" + (
-            f", or put the file back by resending its download, transfer {id_text(*row)}" if row else ""))
+        row = self._db.execute(
+            "SELECT idx, ordinal FROM transfers WHERE upload = ? AND result = 'ok' ORDER BY idx DESC LIMIT 1",
+            (self._no,),
+        ).fetchone()
+        raise Refuse(
+            Code.CONFLICT,
+            "no rule has handled this upload; choose one with --rule"
+            + (f", or put the file back by resending its download, transfer {id_text(*row)}" if row else ""),
+        )
 
     def _check_finished(self, lineage: Lineage, rules: set[str] | None) -> None:
         """The index knows only the events that have had an attempt, so the others are found by their content."""
-        found = [(row[1], event_text(*row)) for event in sorted(lineage.events) for row in self._view.rows(
-            "SELECT id, rule, state FROM events WHERE id = ? AND state != 'done'", event)]
+        found = [
+            (row[1], event_text(*row))
+            for event in sorted(lineage.events)
+            for row in self._view.rows("SELECT id, rule, state FROM events WHERE id = ? AND state != 'done'", event)
+        ]
         for version in (version for content in lineage.contents.values() for version in content.versions):
             found += unfinished_events(self._view.db, version).items()
         for rule, text in found:
@@ -148,12 +177,19 @@ class Planner:
 
     def _check_not_recalled(self, location: str, content: Content) -> None:
         _, tree, names = self._view.fs.browser.locate(location)
-        for version, in self._view.rows(
-                "SELECT version FROM kept WHERE tree = ? AND path = ? AND size = ? AND digest = ? ORDER BY at DESC "
-                "LIMIT 1", tree.uid, path_text(names), content.size, content.digest):
+        for (version,) in self._view.rows(
+            "SELECT version FROM kept WHERE tree = ? AND path = ? AND size = ? AND digest = ? ORDER BY at DESC LIMIT 1",
+            tree.uid,
+            path_text(names),
+            content.size,
+            content.digest,
+        ):
             if recall := recall_of(self._view.fs.namespace, version):
-                raise Refuse(Code.CONFLICT, f"{recall[0]} has removed this file from {location}; if that was a "
-                                            "mistake, run raftmft file restore")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"{recall[0]} has removed this file from {location}; if that was a "
+                    "mistake, run raftmft file restore",
+                )
 
     def _warn_of_recalls(self, upload: int) -> None:
         self._plan.impact.warnings += [
@@ -161,25 +197,46 @@ class Planner:
             "not reach the wrong partner again."
             for location, actor, time_ms, reason in self._db.execute(
                 "SELECT coalesce(source, location), user, time, detail FROM steps WHERE owner = ? AND what IN "
-                "('recalled', 'redirected', 'hidden') ORDER BY no DESC LIMIT 1", (upload,))]
+                "('recalled', 'redirected', 'hidden') ORDER BY no DESC LIMIT 1",
+                (upload,),
+            )
+        ]
 
     def _plan_batch(self, rule: Rule, events: list[int]) -> None:
-        plan, closed = self._plan, {event: own for event in events if (own := self._batches.closing(event))
-                                    and self._no in self._batches.of(event)}
+        plan, closed = (
+            self._plan,
+            {
+                event: own
+                for event in events
+                if (own := self._batches.closing(event)) and self._no in self._batches.of(event)
+            },
+        )
         if len(closed) != 1:
-            raise Refuse(Code.CONFLICT, f"rule {rule.name} sends whole batches, and this upload was in "
-                                        f"{len(closed) or 'none'} of them; run raftmft rule run on the directory")
+            raise Refuse(
+                Code.CONFLICT,
+                f"rule {rule.name} sends whole batches, and this upload was in "
+                f"{len(closed) or 'none'} of them; run raftmft rule run on the directory",
+            )
         ((event, closing),) = closed.items()
         for lineage in (Lineage(self._db, no) for no in self._batches.of(event)):
             plan.files += [self._file(lineage, stay) for stay in lineage.batches.get(event, {}).values()]
         markers = sum(is_marker(rule, one.location, one.size) for one in plan.files)
         if len(plan.files) - markers != closing.files or markers > 1:
-            raise Refuse(Code.CONFLICT, f"batch {event} had {counted(closing.files, 'file')}, which the transfer index "
-                                        "or the rule's marker no longer matches; run raftmft rule run on the directory")
+            raise Refuse(
+                Code.CONFLICT,
+                f"batch {event} had {counted(closing.files, 'file')}, which the transfer index "
+                "or the rule's marker no longer matches; run raftmft rule run on the directory",
+            )
         plan.files.sort(key=lambda one: is_marker(rule, one.location, one.size))
         location = follow_tree(self._db, closing.location, closing.arrival)[0]
-        plan.batch = replace(plan.files[-1], location=location, size=0, digest="", time_ms=closing.time_ms,
-                             arrival=max(closing.arrival, *(one.arrival for one in plan.files)))
+        plan.batch = replace(
+            plan.files[-1],
+            location=location,
+            size=0,
+            digest="",
+            time_ms=closing.time_ms,
+            arrival=max(closing.arrival, *(one.arrival for one in plan.files)),
+        )
 
     def _file(self, lineage: Lineage, stay: Stay) -> ResentFile:
         plan, upload, content = self._plan, lineage.upload, stay.content
@@ -189,8 +246,11 @@ class Planner:
             if not is_removed:
                 continue
             if self._view.fs.namespace.sent_names.locate(f"{tree}/_"):
-                raise Refuse(Code.CONFLICT, f"{tree} was removed and its name is in use again, so the file might reach "
-                                            "someone else; run raftmft rule run on a copy of it")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"{tree} was removed and its name is in use again, so the file might reach "
+                    "someone else; run raftmft rule run on a copy of it",
+                )
             if (line := f"{tree} was removed, so its limits no longer apply.") not in plan.impact.warnings:
                 plan.impact.warnings.append(line)
         arrival = stay.arrival
@@ -201,9 +261,21 @@ class Planner:
         stay = stay._replace(location=location, before=before, user=home[0][1:])
         version = self._find(content, stay.location, "a move to an archive")
         copies = [*content.versions, *lineage.copies[:MAX_COPIES]]
-        return ResentFile(lineage.no, version, stay.location, content.size, content.digest,
-                          max(arrival, lineage.forced.get(plan.rule.name, 0)), stay.time_ms, stay.user, upload.address,
-                          upload.protocol, stay.before, stay.chain, tuple(dict.fromkeys(copies))[:MAX_COPIES])
+        return ResentFile(
+            lineage.no,
+            version,
+            stay.location,
+            content.size,
+            content.digest,
+            max(arrival, lineage.forced.get(plan.rule.name, 0)),
+            stay.time_ms,
+            stay.user,
+            upload.address,
+            upload.protocol,
+            stay.before,
+            stay.chain,
+            tuple(dict.fromkeys(copies))[:MAX_COPIES],
+        )
 
     def _find(self, content: Content, location: str, remedy: str) -> int:
         """Returns a version that has exactly this content."""
@@ -213,16 +285,26 @@ class Planner:
                 return version
         if not content.size:
             return min(content.versions, default=0)
-        raise Refuse(Code.CONFLICT, f"the content of {location} is no longer in a file, a version or the trash; "
-                                    f"{remedy} or raftmft retention set --trash --versions keeps such files, and a "
-                                    "backup may still have it")
+        raise Refuse(
+            Code.CONFLICT,
+            f"the content of {location} is no longer in a file, a version or the trash; "
+            f"{remedy} or raftmft retention set --trash --versions keeps such files, and a "
+            "backup may still have it",
+        )
 
     def _candidates(self, content: Content) -> Iterator[int]:
         yield from content.versions
         for location in sorted(content.locations) if content.digest else ():
             with suppress(Refuse):
                 _, tree, names = self._view.fs.browser.locate(location)
-                yield from (version for version, in self._view.rows(
-                    "SELECT version FROM inodes WHERE id = ? UNION ALL SELECT version FROM kept WHERE tree = ? AND "
-                    "path = ? AND digest = ?", self._view.retention.trash_store.inode_at(tree, names), tree.uid,
-                    path_text(names), content.digest))
+                yield from (
+                    version
+                    for (version,) in self._view.rows(
+                        "SELECT version FROM inodes WHERE id = ? UNION ALL SELECT version FROM kept WHERE tree = ? AND "
+                        "path = ? AND digest = ?",
+                        self._view.retention.trash_store.inode_at(tree, names),
+                        tree.uid,
+                        path_text(names),
+                        content.digest,
+                    )
+                )

@@ -37,8 +37,10 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
-_OPTIONS = (Field("rule", "text", "the rule to run; needed if several have handled the file", most=256),
-            Field("force", "flag", "send the file as the newest version, even if a correction has followed"))
+_OPTIONS = (
+    Field("rule", "text", "the rule to run; needed if several have handled the file", most=256),
+    Field("force", "flag", "send the file as the newest version, even if a correction has followed"),
+)
 
 
 class ResendApi(Previews):
@@ -51,12 +53,24 @@ class ResendApi(Previews):
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("POST", f"{V1}/transfers/{{id}}/resend",
-                      "Run an upload's rule again on the same content, or put a downloaded file back", self._resend,
-                      {"rule": (str, None), "path": str, "files": int, "warnings": [str]}, OPERATOR, where=(ID,),
-                      body=_OPTIONS),
-            self._route("transfer resend", OPERATOR, self._preview,
-                        Field("id", "text", "the transfer's id", required=True, most=64), *_OPTIONS)]
+            Operation(
+                "POST",
+                f"{V1}/transfers/{{id}}/resend",
+                "Run an upload's rule again on the same content, or put a downloaded file back",
+                self._resend,
+                {"rule": (str, None), "path": str, "files": int, "warnings": [str]},
+                OPERATOR,
+                where=(ID,),
+                body=_OPTIONS,
+            ),
+            self._route(
+                "transfer resend",
+                OPERATOR,
+                self._preview,
+                Field("id", "text", "the transfer's id", required=True, most=64),
+                *_OPTIONS,
+            ),
+        ]
 
     async def _preview(self, call: Call) -> Impact:
         try:
@@ -74,12 +88,28 @@ class ResendApi(Previews):
             await self._epoch.value(DownloadResend(plan.transfer.id, files[0], call.actor))
         else:
             for start in range(0, len(files), MAX_FILES):
-                page = tuple(files[start:start + MAX_FILES])
-                run = (await self._epoch.value(TransferResend(
-                    plan.transfer.id, rule.name, rule.version, page, plan.batch, call.body.get("force", False), run,
-                    len(files) - start - len(page), call.actor)))["run"]
-        return {"rule": rule and rule.name, "path": (plan.batch or files[0]).location, "files": len(files),
-                "warnings": plan.impact.warnings}
+                page = tuple(files[start : start + MAX_FILES])
+                run = (
+                    await self._epoch.value(
+                        TransferResend(
+                            plan.transfer.id,
+                            rule.name,
+                            rule.version,
+                            page,
+                            plan.batch,
+                            call.body.get("force", False),
+                            run,
+                            len(files) - start - len(page),
+                            call.actor,
+                        )
+                    )
+                )["run"]
+        return {
+            "rule": rule and rule.name,
+            "path": (plan.batch or files[0]).location,
+            "files": len(files),
+            "warnings": plan.impact.warnings,
+        }
 
     async def _plan(self, transfer: str, rule: str = "", force: bool = False) -> Plan:
         def make(db: sqlite3.Connection) -> Plan | Refuse | None:
@@ -102,18 +132,26 @@ class ResendApi(Previews):
             self._warn_of_corrections(plan, plan.rule, force)
         async for file in Walk().over(plan.files, 4 * QUERY_COST):
             machine.resends.check_complete(file)
-            if plan.rule and plan.rule.version > plan.handled_at and (
-                    unmet := machine.rule_runs.unmet(plan.rule, machine.resends.facts(file))):
-                raise Refuse(Code.CONFLICT, f"rule {plan.rule.name} does not select {file.location}: {unmet}; change "
-                                            "the rule, or choose another with --rule")
+            if (
+                plan.rule
+                and plan.rule.version > plan.handled_at
+                and (unmet := machine.rule_runs.unmet(plan.rule, machine.resends.facts(file)))
+            ):
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"rule {plan.rule.name} does not select {file.location}: {unmet}; change "
+                    "the rule, or choose another with --rule",
+                )
             await self._presence.require(machine.resends.stored(file).content, file.location)
         return plan
 
     def _describe(self, plan: Plan, rule: Rule) -> None:
         machine, lines, first = self._machine, plan.impact.lines, plan.batch or plan.files[0]
         amount = Amount(len(plan.files), sum(one.size for one in plan.files)).text("files")
-        lines.append(f"Rule {rule.name} gets {'the whole batch of ' * bool(plan.batch)}{amount}: "
-                     f"{some_of(one.location for one in plan.files)}.")
+        lines.append(
+            f"Rule {rule.name} gets {'the whole batch of ' * bool(plan.batch)}{amount}: "
+            f"{some_of(one.location for one in plan.files)}."
+        )
         facts = placeholder_values(machine, rule.name, machine.resends.facts(first) | {"time": first.time_ms})
         tree, private = "/" + first.location.split("/")[1] + "/", specs.private_steps(rule.spec)
         for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
@@ -121,36 +159,61 @@ class ResendApi(Previews):
             with suppress(Failed):
                 target = "" if step in private else kind.destination(for_action(options, machine), facts)
             if target.startswith(f"to {tree}") and not machine.namespace.sent_names.locate(f"{tree}_"):
-                raise Refuse(Code.CONFLICT, f"action {step} ({name}) writes to {tree}, which was removed; change its "
-                                            "to=, or choose another rule with --rule")
+                raise Refuse(
+                    Code.CONFLICT,
+                    f"action {step} ({name}) writes to {tree}, which was removed; change its "
+                    "to=, or choose another rule with --rule",
+                )
             if target.startswith("to /") and name != "unzip":  # the file's name depends on the earlier steps
                 target = target.rpartition("/")[0] + "/"
             lines.append(sanitized(f"Action {step}: {name} {target}".strip()))
-        lines += [f"Rule {one.name} does not follow, because it has batches." if is_batched(one.spec) else
-                  f"Rule {one.name} follows, as before." if one.spec["enabled"] else
-                  f"Rule {one.name} does not follow, because it is disabled." for one in plan.followers]
+        lines += [
+            f"Rule {one.name} does not follow, because it has batches."
+            if is_batched(one.spec)
+            else f"Rule {one.name} follows, as before."
+            if one.spec["enabled"]
+            else f"Rule {one.name} does not follow, because it is disabled."
+            for one in plan.followers
+        ]
         lines.append("Existing copies are neither moved nor deleted.")
         if 0 < plan.handled_at < rule.version:
             plan.impact.warnings.append(f"Rule {rule.name} has changed since the upload. Its current actions run.")
 
     def _warn_of_corrections(self, plan: Plan, rule: Rule, force: bool) -> None:
-        replaces = any(exists_of(TARGET_OPTIONS | options) == OVERWRITE for one in (rule, *plan.followers)
-                       for _, _, options in map(specs.opened, one.spec["actions"]))
-        is_unknown = plan.has_old_correction or min(
-            one.arrival for one in plan.files) < self._machine.deliveries.horizon
+        replaces = any(
+            exists_of(TARGET_OPTIONS | options) == OVERWRITE
+            for one in (rule, *plan.followers)
+            for _, _, options in map(specs.opened, one.spec["actions"])
+        )
+        is_unknown = (
+            plan.has_old_correction or min(one.arrival for one in plan.files) < self._machine.deliveries.horizon
+        )
         later = f"later upload with this name (transfer {some_of({one.id for one in plan.corrections})})"
         if replaces and is_unknown and plan.corrections and not force:
-            raise Refuse(Code.CONFLICT, f"it might replace a {later}, whose delivery is not on record; check the "
-                                        "receiver, and add --force")
+            raise Refuse(
+                Code.CONFLICT,
+                f"it might replace a {later}, whose delivery is not on record; check the receiver, and add --force",
+            )
         if plan.corrections:
-            plan.impact.warnings.append(f"There is a {later}. " + (
-                "The rule replaces no files, but a receiver that has collected that one gets this one after it."
-                if not replaces else "This file replaces it wherever both have the same target." if force else
-                "Wherever that was delivered, this file is skipped, unless you add --force."))
+            plan.impact.warnings.append(
+                f"There is a {later}. "
+                + (
+                    "The rule replaces no files, but a receiver that has collected that one gets this one after it."
+                    if not replaces
+                    else "This file replaces it wherever both have the same target."
+                    if force
+                    else "Wherever that was delivered, this file is skipped, unless you add --force."
+                )
+            )
         elif replaces and (force or is_unknown):
-            plan.impact.warnings.append("This file replaces whatever is at its target." if force else
-                                        "The record of its delivery may have expired. An action that replaces files "
-                                        "then fails, unless you add --force.")
+            plan.impact.warnings.append(
+                "This file replaces whatever is at its target."
+                if force
+                else "The record of its delivery may have expired. An action that replaces files "
+                "then fails, unless you add --force."
+            )
         elif replaces and self._machine.events.mark(rule.name, FORCED) > max(one.arrival for one in plan.files):
-            plan.impact.warnings.append("The rule has had a forced resend since. Wherever that has replaced this file, "
-                                        "it is skipped, unless you add --force.")
+            plan.impact.warnings.append(
+                "The rule has had a forced resend since. Wherever that has replaced this file, "
+                "it is skipped, unless you add --force."
+            )

@@ -63,14 +63,26 @@ class RuleRuns:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        return [Operation(
-            "POST", f"{V1}/rules/{{name}}/run",
-            "Run a rule on the next page of existing files; the page is empty while the rule's queue has no space",
-            self._run, {"files": [{"path": str, "skipped": str}], "left": int, "next": (str, None)}, body=(
-                Field("path", "text", "a file or directory: /:FOLDER/path or /USER/path", required=True),
-                Field("dry_run", "flag", "only list the files"),
-                Field("resume", "text", "the value of `next` in the previous response, or `new` to get one without "
-                      "queuing any files; a request with `next` can be repeated safely", most=64)))]
+        return [
+            Operation(
+                "POST",
+                f"{V1}/rules/{{name}}/run",
+                "Run a rule on the next page of existing files; the page is empty while the rule's queue has no space",
+                self._run,
+                {"files": [{"path": str, "skipped": str}], "left": int, "next": (str, None)},
+                body=(
+                    Field("path", "text", "a file or directory: /:FOLDER/path or /USER/path", required=True),
+                    Field("dry_run", "flag", "only list the files"),
+                    Field(
+                        "resume",
+                        "text",
+                        "the value of `next` in the previous response, or `new` to get one without "
+                        "queuing any files; a request with `next` can be repeated safely",
+                        most=64,
+                    ),
+                ),
+            )
+        ]
 
     async def _run(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -84,8 +96,11 @@ class RuleRuns:
         runs = self._machine.rule_runs
         runs.check(rule, path, must_exist=resume in ("", "new"))
         if resume in ("", "new"):
-            run = self._machine.applied if dry_run else (
-                await self._epoch.value(RuleRunBegin(rule.name, path, actor)))["run"]
+            run = (
+                self._machine.applied
+                if dry_run
+                else (await self._epoch.value(RuleRunBegin(rule.name, path, actor)))["run"]
+            )
             if resume:
                 return {"files": [], "left": 0, "next": f"{run}.0.0"}
             resume = f"{run}.0.0"
@@ -114,8 +129,11 @@ class RuleRuns:
             self._listings[rule.version, path, resume] = files, left - done
             for key in list(self._listings)[:-MAX_LISTINGS]:
                 del self._listings[key]
-        return {"files": [{"path": one.location, "skipped": why} for one, why in zip(page, reasons, strict=False)],
-                "left": left - done, "next": resume if left > done else None}
+        return {
+            "files": [{"path": one.location, "skipped": why} for one, why in zip(page, reasons, strict=False)],
+            "left": left - done,
+            "next": resume if left > done else None,
+        }
 
 
 def _listing(view: StateView, rule: Rule, path: str, run: int, after: tuple[int, int]) -> tuple[list[Listed], int]:
@@ -123,17 +141,29 @@ def _listing(view: StateView, rule: Rule, path: str, run: int, after: tuple[int,
     tree, root, names = view.fs.browser.locate(path)
     total = 0
     # A batch itself waits for the files that precede its marker.
-    busy = set() if is_batched(rule.spec) else {
-        tree + path_text(view.fs.namespace.gate.path_of(parent)).rstrip("/")
-        for parent, in view.rows(
-            "SELECT id FROM inodes WHERE uid = ? AND id IN (SELECT parent FROM uploads UNION SELECT parent FROM held "
-            "UNION SELECT parent FROM events CROSS JOIN dentries ON inode = file WHERE state IN ('waiting', 'failed') "
-            "AND rule = ? AND session != ? AND size > 0)", root.uid, rule.name, run)}
+    busy = (
+        set()
+        if is_batched(rule.spec)
+        else {
+            tree + path_text(view.fs.namespace.gate.path_of(parent)).rstrip("/")
+            for (parent,) in view.rows(
+                "SELECT id FROM inodes WHERE uid = ? AND id IN (SELECT parent FROM uploads UNION SELECT parent FROM held "
+                "UNION SELECT parent FROM events CROSS JOIN dentries ON inode = file WHERE state IN ('waiting', 'failed') "
+                "AND rule = ? AND session != ? AND size > 0)",
+                root.uid,
+                rule.name,
+                run,
+            )
+        }
+    )
 
     def remaining() -> Iterator[Listed]:
         nonlocal total
-        pending = view.rows("SELECT id, kind, version, size, ? FROM inodes WHERE id = ?",
-                            (tree + path_text(names)).rstrip("/"), view.retention.trash_store.inode_at(root, names))
+        pending = view.rows(
+            "SELECT id, kind, version, size, ? FROM inodes WHERE id = ?",
+            (tree + path_text(names)).rstrip("/"),
+            view.retention.trash_store.inode_at(root, names),
+        )
         for version, size, location in _files(view.db, pending):
             is_last = is_marker(rule, location, size)
             file = Listed(int(is_last), version, location, is_last and location.rpartition("/")[0] in busy)
@@ -155,6 +185,10 @@ def _files(db: sqlite3.Connection, rows: Any) -> Iterator[tuple[int, int, str]]:
         if not directories:
             return
         parent, above = directories.pop()
-        rows = ((*row, f"{above}/{text_of(name)}") for *row, name in db.execute(
-            "SELECT id, i.kind, version, size, name FROM dentries JOIN inodes i ON id = inode WHERE parent = ?",
-            (parent,)))
+        rows = (
+            (*row, f"{above}/{text_of(name)}")
+            for *row, name in db.execute(
+                "SELECT id, i.kind, version, size, name FROM dentries JOIN inodes i ON id = inode WHERE parent = ?",
+                (parent,),
+            )
+        )

@@ -54,11 +54,17 @@ class Actions:
         self._claim_copy(record, owner)
         self._writer.attach_scan(owner, record, record.path)
         outcome = _OUTCOMES.get(result.state, RETRYING)
-        self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
-                          event=step.event)
+        self._writer.step(
+            owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result), event=step.event
+        )
         state = outcome if outcome in (FAILED, RETRYING) else DONE if step.is_last and outcome != SENT else _RUNNING
-        if state == DONE and self._db.execute("SELECT 1 FROM steps WHERE owner = ? AND no >= ? AND event = ? AND "
-                                              "what = 'action skipped'", (owner, transfer, step.event)).fetchone():
+        if (
+            state == DONE
+            and self._db.execute(
+                "SELECT 1 FROM steps WHERE owner = ? AND no >= ? AND event = ? AND what = 'action skipped'",
+                (owner, transfer, step.event),
+            ).fetchone()
+        ):
             state = SUPERSEDED
         if step.action.startswith(ON_FAILURE):  # only the failed event says whether the file was delivered
             state = DONE
@@ -78,9 +84,11 @@ class Actions:
             return
         writer.step(resent.key, record, "forced" if resent.is_forced else "resent", location, detail=resent.rule)
         self._db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, location, resent.key))
-        for event, in self._db.execute(  # from now on, the resend says whether this rule has delivered the file
-                "SELECT DISTINCT event FROM steps WHERE owner = ? AND user = ? AND what IN ('action failed', "
-                "'action skipped')", (resent.key, f"rule:{resent.rule}")).fetchall():
+        for (event,) in self._db.execute(  # from now on, the resend says whether this rule has delivered the file
+            "SELECT DISTINCT event FROM steps WHERE owner = ? AND user = ? AND what IN ('action failed', "
+            "'action skipped')",
+            (resent.key, f"rule:{resent.rule}"),
+        ).fetchall():
             self._batches.set_state(event, DONE)
             self._db.execute("UPDATE events SET state = ? WHERE id = ?", (DONE, event))
 
@@ -113,8 +121,14 @@ class Actions:
             self._writer.attach_scan(own, record, path)
         is_for_all = outcome == FAILED or (is_whole and (outcome != RETRYING or step.attempt == 1))
         for owner in self._batches.of(step.event) if is_for_all else (own,):
-            self._writer.step(owner, record, f"action {outcome}", path, event=step.event,
-                              detail=text if is_whole or owner == own else f"{text} (for {path} of the same batch)")
+            self._writer.step(
+                owner,
+                record,
+                f"action {outcome}",
+                path,
+                event=step.event,
+                detail=text if is_whole or owner == own else f"{text} (for {path} of the same batch)",
+            )
         for transfer in self._batches.set_state(step.event, outcome if outcome in (FAILED, RETRYING) else _RUNNING):
             self._update_delivery(transfer)
 
@@ -141,9 +155,10 @@ class Actions:
             place = self._writer.places.last(moved, cause) if moved else None
         place = place or self._writer.places.last(location)
         upload = place.upload if place else 0
-        name = location[location.rfind("/"):]
+        name = location[location.rfind("/") :]
         for download, path in self._db.execute(
-                "SELECT no, path FROM transfers WHERE upload = ? AND idx = ? AND result = 'ok'", (upload, cause)):
+            "SELECT no, path FROM transfers WHERE upload = ? AND idx = ? AND result = 'ok'", (upload, cause)
+        ):
             if path.endswith(name):
                 return upload or download, download
         return upload, upload
@@ -153,18 +168,29 @@ class Actions:
         if (copy := self._writer.take_note(record, "copy")) is None or copy[1] == owner:
             return
         no, guess, target, size, digest = copy
-        if not self._db.execute("UPDATE OR REPLACE steps SET owner = ? WHERE owner = ? AND no >= ? AND what != "
-                                "'replaced'", (owner, guess, no)).rowcount:
-            self._writer.step(owner, record._replace(no=no, size=size, digest=digest), "copied", target,
-                              source=record.path)
+        if not self._db.execute(
+            "UPDATE OR REPLACE steps SET owner = ? WHERE owner = ? AND no >= ? AND what != 'replaced'",
+            (owner, guess, no),
+        ).rowcount:
+            self._writer.step(
+                owner, record._replace(no=no, size=size, digest=digest), "copied", target, source=record.path
+            )
         else:
             self._writer.add_name(owner, no, target)
         if (place := self._writer.places.current(target)) is not None:
             self._writer.places.update(place._replace(upload=owner))
 
     def _update_delivery(self, transfer: int) -> None:
-        worst = next((state for state in _WORST_FIRST if self._db.execute(
-            "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)).fetchone()), _RUNNING)
+        worst = next(
+            (
+                state
+                for state in _WORST_FIRST
+                if self._db.execute(
+                    "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)
+                ).fetchone()
+            ),
+            _RUNNING,
+        )
         if self._writer.columns(transfer, "delivery") != (worst,):
             self._writer.change(transfer, delivery=worst)
 
@@ -173,5 +199,6 @@ def _sentence(rule: str, step: ActionStep, result: ActionResult) -> str:
     which = f", action {step.step} of {step.steps}" if step.steps > 1 else ""
     attempt = f", attempt {step.attempt}" if step.attempt > 1 or result.state not in (SUCCEEDED, SENT) else ""
     ending = {SUCCEEDED: "succeeded", GAVE_UP: "failed", SKIPPED: "was skipped", SENT: "has sent the file"}.get(
-        result.state, "failed and will be retried")
+        result.state, "failed and will be retried"
+    )
     return f"Rule {rule}{which}{attempt}: {step.action} {ending}" + (result.answer and f": {result.answer}")

@@ -33,8 +33,14 @@ class BatchMembers:
 
     def of(self, event: int, limit: int = -1) -> list[int]:
         """Returns the transfers of a batch. An event that is no batch has none."""
-        return list(dict.fromkeys(no for no, in self._db.execute(
-            f"SELECT transfer FROM events WHERE id {_OF_BATCH} LIMIT ?2", (event, limit))))
+        return list(
+            dict.fromkeys(
+                no
+                for (no,) in self._db.execute(
+                    f"SELECT transfer FROM events WHERE id {_OF_BATCH} LIMIT ?2", (event, limit)
+                )
+            )
+        )
 
     def caused_by(self, index: int) -> int | None:
         """Returns the transfer that has joined a batch at a Raft index: 0 if several have, and None if none has."""
@@ -43,15 +49,22 @@ class BatchMembers:
 
     def add(self, event: int, transfer: int, index: int) -> None:
         """Adds a file of this transfer, which has joined at a Raft index."""
-        self._db.execute("INSERT OR REPLACE INTO reports (idx, location, no) VALUES (?, 'batch', ?)",
-                         (index, transfer if self.caused_by(index) in (None, transfer) else 0))
-        self._db.execute(f"INSERT OR IGNORE INTO events SELECT coalesce(max(id) + 1, -?1 * {_RANGE}), ?2, ?2, '' "
-                         f"FROM events WHERE id {_OF_BATCH}", (event, transfer))
+        self._db.execute(
+            "INSERT OR REPLACE INTO reports (idx, location, no) VALUES (?, 'batch', ?)",
+            (index, transfer if self.caused_by(index) in (None, transfer) else 0),
+        )
+        self._db.execute(
+            f"INSERT OR IGNORE INTO events SELECT coalesce(max(id) + 1, -?1 * {_RANGE}), ?2, ?2, '' "
+            f"FROM events WHERE id {_OF_BATCH}",
+            (event, transfer),
+        )
 
     def remove(self, event: int, transfer: int) -> None:
         """Removes a file of this transfer."""
-        self._db.execute(f"DELETE FROM events WHERE id = (SELECT id FROM events WHERE +id {_OF_BATCH} AND "
-                         "transfer = ?2)", (event, transfer))
+        self._db.execute(
+            f"DELETE FROM events WHERE id = (SELECT id FROM events WHERE +id {_OF_BATCH} AND transfer = ?2)",
+            (event, transfer),
+        )
 
     def close(self, event: int, index: int) -> None:
         """Notes the Raft index that is the cause in the records of the batch as a whole."""
@@ -79,6 +92,9 @@ class BatchMembers:
             return []
         self._db.execute(f"UPDATE events SET state = ?2 WHERE id {_OF_BATCH}", (event, state))
         if state == DONE:
-            self._db.execute(f"UPDATE events SET state = ?2 WHERE id {_OF_BATCH} AND EXISTS (SELECT 1 FROM steps WHERE "
-                             "owner = events.owner AND event = ?1 AND what = 'action skipped')", (event, SUPERSEDED))
+            self._db.execute(
+                f"UPDATE events SET state = ?2 WHERE id {_OF_BATCH} AND EXISTS (SELECT 1 FROM steps WHERE "
+                "owner = events.owner AND event = ?1 AND what = 'action skipped')",
+                (event, SUPERSEDED),
+            )
         return self.of(event)

@@ -41,7 +41,8 @@ class Changes:
             writes[record.target or ""] = [target, *writes.pop(record.path)[1:]]
         if (place := self._places.current(source)) is None:
             self._places.move_directory(
-                Move(source, record.no, record.idx, record.time, record.user, writer.client_of(record), target))
+                Move(source, record.no, record.idx, record.time, record.user, writer.client_of(record), target)
+            )
             return
         writer.attach_scan(place.upload, record, target)
         if not is_of_rule(record):
@@ -130,8 +131,9 @@ class Changes:
         self._move_with_user(record, f"/{old}", f"/{new}")
         for table in ("partials", "pending"):
             db.execute(f"UPDATE OR REPLACE {table} SET user = ? WHERE user = ?", (new, old))
-        db.execute("UPDATE pending SET location = '/' || user || path WHERE user = ? AND location NOT LIKE '/:%'",
-                   (new,))
+        db.execute(
+            "UPDATE pending SET location = '/' || user || path WHERE user = ? AND location NOT LIKE '/:%'", (new,)
+        )
         self._writer.mounts.rename(old, new)
 
     def _recalled(self, record: Record, recall: Recall) -> None:

@@ -47,8 +47,17 @@ class Downloads:
         place = self._writer.places.with_digest(record.location, record.digest)
         reads = self._writer.session(record).reads
         handles = reads.setdefault(record.path, [])
-        handles.append([record.location, place.upload if place else 0, record.size, "checksum" not in record.outcome,
-                        record.no, record.time, opened_at(record.outcome)])
+        handles.append(
+            [
+                record.location,
+                place.upload if place else 0,
+                record.size,
+                "checksum" not in record.outcome,
+                record.no,
+                record.time,
+                opened_at(record.outcome),
+            ]
+        )
         del handles[:-MAX_OPEN]
         bounded(reads)
 
@@ -66,8 +75,12 @@ class Downloads:
         if not record.user:  # it only counts reads
             return
         interrupted = writer.take_note(record, "interrupted")
-        if record.outcome == OK and record.size is None and interrupted and interrupted[1:] == [
-                record.session, record.path]:
+        if (
+            record.outcome == OK
+            and record.size is None
+            and interrupted
+            and interrupted[1:] == [record.session, record.path]
+        ):
             # The second record of one read: its resume had already been reported, so the download is complete.
             writer.change(interrupted[0], record, result=OK, reason=None, detail="interrupted and resumed")
             self._join_parts(record, interrupted[0])
@@ -76,8 +89,10 @@ class Downloads:
         read = self._close(record)
         # The two records of a file in an archive come in either order, and the first one closes the file.
         if record.outcome == IN_ARCHIVE and was_open:
-            writer.db.execute("INSERT OR REPLACE INTO archived VALUES (?,?,?,?,?,?)",
-                              (record.session, record.path, record.idx, record.user, read.location, read.upload))
+            writer.db.execute(
+                "INSERT OR REPLACE INTO archived VALUES (?,?,?,?,?,?)",
+                (record.session, record.path, record.idx, record.user, read.location, read.upload),
+            )
         elif not was_open:
             writer.db.execute("DELETE FROM archived WHERE session = ? AND path = ?", (record.session, record.path))
         if not read.is_download or record.outcome in ("checksum", IN_ARCHIVE):  # an archive's end has another record
@@ -123,7 +138,8 @@ class Downloads:
         rows = self._writer.db.execute(
             "SELECT no, user, path, reason, time, link, email FROM transfers LEFT JOIN sessions ON id = session "
             "WHERE upload = ? ORDER BY idx DESC LIMIT ?",
-            (*self._writer.columns(no, "upload"), MAX_SEGMENTS)).fetchall()
+            (*self._writer.columns(no, "upload"), MAX_SEGMENTS),
+        ).fetchall()
         visitor = next((row[-2:] for row in rows if row[0] == no), (None, None))
         for part, user, path, reason, time, link, email in rows:
             if (user, path, link, email) != (record.user, record.path, *visitor) or part == no:

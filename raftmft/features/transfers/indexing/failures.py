@@ -33,16 +33,20 @@ class Failures:
             its_kind, path, its_location, _, time, its_reason, sources = recent
             if its_kind != kind or source in sources or time < record.time - LINGER_MS:
                 continue
-            has_other_cause = (source != ENDING and sources != [ENDING]
-                               and not any({reason, its_reason} <= reasons for reasons in _SAME_CAUSE))
+            has_other_cause = (
+                source != ENDING
+                and sources != [ENDING]
+                and not any({reason, its_reason} <= reasons for reasons in _SAME_CAUSE)
+            )
             if (path == record.path or its_location == location) and not has_other_cause:
                 return recent
         return None
 
     def add(self, record: Record, kind: str, source: str, location: str, failure: Failure, **columns: Any) -> int:
         """Adds the row of a failed transfer, and returns its key."""
-        no = self._writer.add(record, kind, FAILED, location, reason=failure.reason, detail=failure.detail,
-                              times=failure.times, **columns)
+        no = self._writer.add(
+            record, kind, FAILED, location, reason=failure.reason, detail=failure.detail, times=failure.times, **columns
+        )
         recent = self._writer.session(record).failures
         recent.append([kind, record.path, location, no, record.time, failure.reason, [source]])
         del recent[:-MAX_RECENT]

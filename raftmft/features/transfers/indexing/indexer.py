@@ -39,8 +39,11 @@ from raftmft.text.temporary_names import TemporaryNames
 
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError, struct.error)
 """What an unexpected value in a record or in the file can cause."""
-_ADMIN = re.compile(rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
-                    r"|(?P<tree>user|folder) remove (?P<name>[^:]+)", re.DOTALL)
+_ADMIN = re.compile(
+    rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
+    r"|(?P<tree>user|folder) remove (?P<name>[^:]+)",
+    re.DOTALL,
+)
 _ADDED = re.compile(r"user add ([^:]+)")
 
 
@@ -56,15 +59,30 @@ class Indexer:
         uploads, downloads, changes = self._uploads, self._downloads, self._changes
         self._time, self._actions = 0, Actions(writer)
         self._handlers: dict[str, Callable[[Record], None]] = {
-            "login": self._login, CLIENT: self._client, PROTOCOL: self._protocol,
-            "admin": self._admin, "open": self._open,
+            "login": self._login,
+            CLIENT: self._client,
+            PROTOCOL: self._protocol,
+            "admin": self._admin,
+            "open": self._open,
             **dict.fromkeys(("logout", "session_expired", "session_killed"), uploads.session_ended),
-            **dict.fromkeys(("mkdir", "rmdir", "setstat"), self._learn_mount), LOCATIONS: self._locations,
-            "publish": uploads.published, "partial": uploads.partial, "inspect": uploads.inspected,
-            UPLOAD_FAILED: uploads.failed, "read_end": downloads.ended, DOWNLOAD_FAILED: downloads.failed,
-            "rename": changes.renamed, "link": changes.linked, "copy": changes.copied, "remove": changes.removed,
-            "retention": changes.retention, OPERATION_FAILED: changes.operation_failed,
-            PULL: uploads.pulled, ACTION: self._actions.attempted, SHARE_LINK: partial(link_recorded, writer)}
+            **dict.fromkeys(("mkdir", "rmdir", "setstat"), self._learn_mount),
+            LOCATIONS: self._locations,
+            "publish": uploads.published,
+            "partial": uploads.partial,
+            "inspect": uploads.inspected,
+            UPLOAD_FAILED: uploads.failed,
+            "read_end": downloads.ended,
+            DOWNLOAD_FAILED: downloads.failed,
+            "rename": changes.renamed,
+            "link": changes.linked,
+            "copy": changes.copied,
+            "remove": changes.removed,
+            "retention": changes.retention,
+            OPERATION_FAILED: changes.operation_failed,
+            PULL: uploads.pulled,
+            ACTION: self._actions.attempted,
+            SHARE_LINK: partial(link_recorded, writer),
+        }
 
     def add(self, records: Iterable[Record]) -> None:
         """Indexes the next records of the log."""
@@ -102,8 +120,9 @@ class Indexer:
         self._writer.session(record).client = record.target or ""
 
     def _protocol(self, record: Record) -> None:
-        self._writer.db.execute("UPDATE sessions SET protocol = ? WHERE id = ?",
-                                (record.target, self._writer.client_of(record)))
+        self._writer.db.execute(
+            "UPDATE sessions SET protocol = ? WHERE id = ?", (record.target, self._writer.client_of(record))
+        )
 
     def _open(self, record: Record) -> None:
         self._learn_mount(record)

@@ -15,8 +15,10 @@ from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_LINKS = 100
 """The number of links that one timeline follows."""
-_USE = re.compile(r'(?:ok: )?link \d+(?: upload| download \d+(?: of \d+)?|: unfinished download repeated)'
-                  r'(?: from "(?P<name>[^"]*)")?(?: by (?P<email>\S+))?')
+_USE = re.compile(
+    r"(?:ok: )?link \d+(?: upload| download \d+(?: of \d+)?|: unfinished download repeated)"
+    r'(?: from "(?P<name>[^"]*)")?(?: by (?P<email>\S+))?'
+)
 _CHANGE = re.compile(r"link (\d+) (created: share|includes|sent|withdrawn|extended|revoked|expired|deleted)\b(.*)")
 _SELECTION = re.compile(r", [\d,]+ entr(y|ies) selected")
 _RECIPIENTS = re.compile(r", sent to ([^,]*)")
@@ -25,14 +27,17 @@ _RECIPIENTS = re.compile(r", sent to ([^,]*)")
 def link_recorded(writer: Writer, record: Record) -> None:
     """Handles `share_link`."""
     if use := _USE.fullmatch(record.outcome):  # the login has no name, and cuts a long address
-        writer.db.execute("UPDATE sessions SET email = ?, name = ? WHERE id = ?",
-                          (use["email"], use["name"], writer.client_of(record)))
+        writer.db.execute(
+            "UPDATE sessions SET email = ?, name = ? WHERE id = ?",
+            (use["email"], use["name"], writer.client_of(record)),
+        )
     elif change := _CHANGE.fullmatch(record.outcome):
         link, verb, rest = change.groups()
         is_new = verb.startswith("created")
         if verb == "includes" or (is_new and not _SELECTION.search(rest)):
-            writer.db.execute("INSERT OR IGNORE INTO shares VALUES (?,?,?)",
-                              (record.location.rstrip("/"), record.idx, int(link)))
+            writer.db.execute(
+                "INSERT OR IGNORE INTO shares VALUES (?,?,?)", (record.location.rstrip("/"), record.idx, int(link))
+            )
         if verb == "includes":
             return
         if not is_new:
@@ -41,15 +46,31 @@ def link_recorded(writer: Writer, record: Record) -> None:
             what, detail = "sent", f"{', '.join(recipients[1].split())} through link {link}"
         else:
             what, detail = "shared", link
-        writer.db.execute("INSERT INTO link_steps VALUES (?,?,?,?,?,?,?,?,?)", (
-            int(link), record.no, what, record.idx, record.time, record.user, writer.client_of(record), record.location,
-            detail))
+        writer.db.execute(
+            "INSERT INTO link_steps VALUES (?,?,?,?,?,?,?,?,?)",
+            (
+                int(link),
+                record.no,
+                what,
+                record.idx,
+                record.time,
+                record.user,
+                writer.client_of(record),
+                record.location,
+                detail,
+            ),
+        )
 
 
 def links_at(db: sqlite3.Connection, location: str, since_index: int, until_index: int) -> list[int]:
     """Returns links that were created between two Raft indexes for a location, or for a directory above it."""
     names = location.split("/", MAX_DEPTH)
     least_depth = 3 if names[2:3] == [STORAGE_NAME.decode()] else 1  # a link to the home excludes private storage
-    return [link for depth in range(len(names), least_depth, -1) for link, in db.execute(
-        "SELECT link FROM shares WHERE location = ? AND idx > ? AND idx < ? ORDER BY idx LIMIT ?",
-        ("/".join(names[:depth]), since_index, until_index, MAX_LINKS + 1))]
+    return [
+        link
+        for depth in range(len(names), least_depth, -1)
+        for (link,) in db.execute(
+            "SELECT link FROM shares WHERE location = ? AND idx > ? AND idx < ? ORDER BY idx LIMIT ?",
+            ("/".join(names[:depth]), since_index, until_index, MAX_LINKS + 1),
+        )
+    ]

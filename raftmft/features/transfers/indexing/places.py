@@ -49,7 +49,7 @@ class Move(NamedTuple):
 
     def apply(self, location: str) -> str | None:
         """Returns where a file below the source is afterwards."""
-        return None if self.target is None else self.target + location[len(self.source):]
+        return None if self.target is None else self.target + location[len(self.source) :]
 
 
 def next_move(db: sqlite3.Connection, location: str, after_index: int, *, of_accounts: bool = False) -> Move | None:
@@ -58,9 +58,13 @@ def next_move(db: sqlite3.Connection, location: str, after_index: int, *, of_acc
     With `of_accounts`, only the renames of users and the removals of trees count.
     """
     names = location.split("/", MAX_DEPTH)[:-1]
-    rows = (db.execute("SELECT * FROM moves WHERE source = ? AND idx > ? AND (is_of_user OR ?) ORDER BY idx LIMIT 1",
-                       ("/".join(names[:depth]), after_index, depth == 2 or not of_accounts)).fetchone()
-            for depth in range(2, len(names) + 1))
+    rows = (
+        db.execute(
+            "SELECT * FROM moves WHERE source = ? AND idx > ? AND (is_of_user OR ?) ORDER BY idx LIMIT 1",
+            ("/".join(names[:depth]), after_index, depth == 2 or not of_accounts),
+        ).fetchone()
+        for depth in range(2, len(names) + 1)
+    )
     if not (moves := sorted((Move(*row) for row in rows if row), key=lambda move: move.no)):
         return None
     first = moves[0]
@@ -70,8 +74,9 @@ def next_move(db: sqlite3.Connection, location: str, after_index: int, *, of_acc
     return first
 
 
-def follow_tree(db: sqlite3.Connection, location: str, after_index: int,
-                until_index: int = 1 << 62) -> tuple[str, bool]:
+def follow_tree(
+    db: sqlite3.Connection, location: str, after_index: int, until_index: int = 1 << 62
+) -> tuple[str, bool]:
     """Returns a location after the later renames of its user, and whether its home or folder was then removed."""
     while (move := next_move(db, f"{location}/", after_index, of_accounts=True)) and move.idx < until_index:
         if (target := move.apply(location)) is None:
@@ -90,8 +95,10 @@ class Places:
     def last(self, location: str, at_index: int = 1 << 62) -> Place | None:
         """Returns the last file that had arrived at a location by a Raft index, even if it has left since."""
         directory, _, name = location.rpartition("/")
-        row = self._db.execute("SELECT * FROM places WHERE directory = ? AND name = ? AND idx <= ? ORDER BY idx DESC "
-                               "LIMIT 1", (self._directory(directory), name, at_index)).fetchone()
+        row = self._db.execute(
+            "SELECT * FROM places WHERE directory = ? AND name = ? AND idx <= ? ORDER BY idx DESC LIMIT 1",
+            (self._directory(directory), name, at_index),
+        ).fetchone()
         return None if row is None else Place._make(row)
 
     def current(self, location: str) -> Place | None:
@@ -103,9 +110,13 @@ class Places:
         """Returns the last file at a location that had this content. With `is_gone`, prefers one that has left."""
         directory, _, name = location.rpartition("/")
         mark, found = mark_of(digest), None
-        for place in map(Place._make, self._db.execute(
+        for place in map(
+            Place._make,
+            self._db.execute(
                 "SELECT * FROM places WHERE directory = ? AND name = ? ORDER BY idx DESC LIMIT ?",
-                (self._directory(directory), name, MAX_HISTORY))):
+                (self._directory(directory), name, MAX_HISTORY),
+            ),
+        ):
             if place.mark == mark or not (mark and place.mark):
                 if place.is_gone or not is_gone:
                     return place
@@ -115,8 +126,10 @@ class Places:
     def put(self, location: str, index: int, upload: int, mark: int) -> None:
         """Records that a file has arrived. The caller has vacated the location."""
         directory, _, name = location.rpartition("/")
-        self._db.execute("INSERT OR REPLACE INTO places VALUES (?,?,?,?,?,0)",
-                         (self._directory(directory, create=True), name, index, upload, mark))
+        self._db.execute(
+            "INSERT OR REPLACE INTO places VALUES (?,?,?,?,?,0)",
+            (self._directory(directory, create=True), name, index, upload, mark),
+        )
 
     def update(self, place: Place) -> None:
         """Stores the changed fields of a stay."""
@@ -137,8 +150,9 @@ class Places:
         self.forget_directory(move.source)
         if move.target is not None and moved > 0:
             parent, _, name = move.target.rpartition("/")
-            self._db.execute("INSERT OR REPLACE INTO directories VALUES (?,?,?)",
-                             (self._directory(parent, create=True), name, moved))
+            self._db.execute(
+                "INSERT OR REPLACE INTO directories VALUES (?,?,?)", (self._directory(parent, create=True), name, moved)
+            )
             self._ids.clear()
         self._db.execute("INSERT OR REPLACE INTO moves VALUES (?,?,?,?,?,?,?,?)", move)
 
@@ -154,8 +168,9 @@ class Places:
             return directory
         directory = 0
         for name in location.split("/")[1:]:
-            row = self._db.execute("SELECT id FROM directories WHERE parent = ? AND name = ?",
-                                   (directory, name)).fetchone()
+            row = self._db.execute(
+                "SELECT id FROM directories WHERE parent = ? AND name = ?", (directory, name)
+            ).fetchone()
             if row is None and not create:
                 return -1
             if row is None:

@@ -68,9 +68,13 @@ class Sessions:
     def save(self, time: int) -> None:
         """Stores the sessions that records after `time` can still use, and deletes the others."""
         oldest = time - LINGER_MS
-        self._db.executemany("INSERT OR REPLACE INTO live VALUES (?,?,?)", (
-            (number, session.ended, "" if 0 < session.ended < oldest else json.dumps(vars(session)))
-            for number, session in self._used.items()))
+        self._db.executemany(
+            "INSERT OR REPLACE INTO live VALUES (?,?,?)",
+            (
+                (number, session.ended, "" if 0 < session.ended < oldest else json.dumps(vars(session)))
+                for number, session in self._used.items()
+            ),
+        )
         self._db.execute("DELETE FROM live WHERE ended > 0 AND ended < ?", (oldest,))
         self._used.clear()
 
@@ -107,13 +111,13 @@ class Mounts:
             return None
         mounts = self._of(user)
         at = max((at for at in mounts if path.startswith(f"{at}/")), key=len, default=None)
-        return None if at is None else mounts[at] + path[len(at):]
+        return None if at is None else mounts[at] + path[len(at) :]
 
     def path(self, user: str, location: str) -> str:
         """Returns the probable path of a location in a user's view."""
         for at, located in (*self._of(user).items(), ("", f"/{user}")):
             if location.startswith(f"{located}/"):
-                return at + location[len(located):]
+                return at + location[len(located) :]
         return location
 
     def forget(self, user: str) -> None:

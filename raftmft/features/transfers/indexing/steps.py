@@ -40,8 +40,9 @@ STEP_KINDS = {
     "moved": StepKind("moved", OK, "Moved from {source} to {location} by {who}", ARRIVES | LEAVES),
     "directory": StepKind("moved", OK, "Moved to {location} when {who} renamed the directory {detail}"),
     "user renamed": StepKind("renamed", OK, "Now at {location}, because {who} renamed its user"),
-    "archived": StepKind("expired", OK, "Expired, and moved from {source} to the archive at {location}",
-                         ARRIVES | LEAVES),
+    "archived": StepKind(
+        "expired", OK, "Expired, and moved from {source} to the archive at {location}", ARRIVES | LEAVES
+    ),
     "linked": StepKind("copied", OK, "Linked as {location} by {who}", ARRIVES),
     "copied": StepKind("copied", OK, "Copied to {location} by {who}", ARRIVES),
     "converted": StepKind("copied", OK, "Converted to {location} ({detail}) by {who}", ARRIVES),

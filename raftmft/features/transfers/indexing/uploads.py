@@ -20,8 +20,19 @@ from raftmft.text.amounts import size_text
 NOT_RECORDED = "the file was opened but never stored; the cause was not recorded"
 _HELD = re.compile(r"held as \d+ for (.*)", re.DOTALL)
 _REFUSED = ("refused by ", "quarantined by ", "not inspected by ")
-_UPLOAD_COMMANDS = ("BeginUpload", "Publish", "ScreenedPublish", "Checkpoint", "PutFile", "RegisterUpload",
-                    "ResumableCreate", "ConditionalPublish", "PublishStaged", "PublishInline", "As2Receive")
+_UPLOAD_COMMANDS = (
+    "BeginUpload",
+    "Publish",
+    "ScreenedPublish",
+    "Checkpoint",
+    "PutFile",
+    "RegisterUpload",
+    "ResumableCreate",
+    "ConditionalPublish",
+    "PublishStaged",
+    "PublishInline",
+    "As2Receive",
+)
 
 
 class Opened(NamedTuple):
@@ -50,8 +61,7 @@ class Uploads:
         writes = self._writer.session(record).writes
         if (earlier := writes.get(record.path)) is not None and self._writer.state.level < EXPECTED_FILES:
             self._never_stored(record, record.path, Opened(*earlier), Failure("error", NOT_RECORDED))
-        writes[record.path] = [record.location, record.size or 0, record.no, record.idx, record.time,
-                               record.hash.hex()]
+        writes[record.path] = [record.location, record.size or 0, record.no, record.idx, record.time, record.hash.hex()]
         bounded(writes)
 
     def published(self, record: Record) -> None:
@@ -78,8 +88,11 @@ class Uploads:
 
     def pulled(self, record: Record) -> None:
         """Handles `pull`, whose entry has already published, held or refused the file."""
-        row = self._db.execute("SELECT no FROM (SELECT no, idx, ordinal FROM transfers ORDER BY no DESC LIMIT ?) WHERE "
-                               "idx = ? AND ordinal = 1", (self._writer.state.ordinal, record.idx)).fetchone()
+        row = self._db.execute(
+            "SELECT no FROM (SELECT no, idx, ordinal FROM transfers ORDER BY no DESC LIMIT ?) WHERE "
+            "idx = ? AND ordinal = 1",
+            (self._writer.state.ordinal, record.idx),
+        ).fetchone()
         if row is None and record.outcome == "ok" and (there := self._places.current(record.location)) is not None:
             row = (there.upload,)  # it has replaced an empty file, and continues that upload
         if row is not None and (origin := PullOrigin.parse(record.target or "")) is not None:
@@ -145,8 +158,10 @@ class Uploads:
         if (held := _HELD.fullmatch(outcome)) is not None:
             self._close(record, may_have_moved=True)
             no = writer.add(record, UPLOAD, PENDING, location, detail=f"waiting for inspection by {held[1]}")
-            self._db.execute("INSERT INTO pending VALUES (?,?,?,?,?,?)",
-                             (no, record.user, record.session, record.path, location, mark_of(record.digest)))
+            self._db.execute(
+                "INSERT INTO pending VALUES (?,?,?,?,?,?)",
+                (no, record.user, record.session, record.path, location, mark_of(record.digest)),
+            )
             writer.step(no, record, "held", location, detail=held[1])
         elif (pending := self._pending(record)) is not None:
             self._decided(record, *pending)
@@ -167,7 +182,8 @@ class Uploads:
         failure = Failure("scan result", outcome)
         writer.note(record, "scan", scan)
         if record.path in writer.session(record).writes or self._failures.find(
-                record, UPLOAD, REFUSAL, location, failure.reason):
+            record, UPLOAD, REFUSAL, location, failure.reason
+        ):
             no = self._fail(record, REFUSAL, location, failure)
             writer.change(no, size=record.size, digest=packed(record.digest))
             writer.attach_scan(no, record, location)
@@ -178,13 +194,16 @@ class Uploads:
         The record has the file's current path, which differs if a directory above it was renamed, and has only the
         name if the user or folder was removed.
         """
-        rows = self._db.execute("SELECT no, location, path, session FROM pending WHERE user = ? AND mark = ?",
-                                (record.user, mark_of(record.digest))).fetchall()
+        rows = self._db.execute(
+            "SELECT no, location, path, session FROM pending WHERE user = ? AND mark = ?",
+            (record.user, mark_of(record.digest)),
+        ).fetchall()
         if not rows or record.path in self._writer.session(record).writes:
             return None
         name, is_verdict = record.path.rpartition("/")[2], not record.outcome.endswith(" while held")
-        rows = [row for row in rows if row[2].rpartition("/")[2] == name
-                and (row[3] == record.session or not is_verdict)]
+        rows = [
+            row for row in rows if row[2].rpartition("/")[2] == name and (row[3] == record.session or not is_verdict)
+        ]
         return min(rows, key=lambda row: row[2] != record.path)[:2] if rows else None
 
     def _decided(self, record: Record, no: int, location: str) -> None:
@@ -237,18 +256,32 @@ class Uploads:
         *facts, origin = self._writer.columns(no, "session, path, result, origin")
         if facts != [record.session, record.path, OK] or not self._writer.is_temporary(record.path):
             return False
-        self._writer.change(no, result=FAILED, reason=failure.reason, detail=failure.detail,
-                            origin=origin or record.location)
+        self._writer.change(
+            no, result=FAILED, reason=failure.reason, detail=failure.detail, origin=origin or record.location
+        )
         return True
 
     def final_rename_refused(self, record: Record, no: int) -> None:
         """Marks an upload as failed whose temporary file is removed because it could not get its final name."""
         if (scan := self._writer.attach_scan(no, record, record.location)) is not None:
             self._writer.change(no, alias=scan.path)
-        reason = ("scan result" if scan else "retention" if self._writer.take_note(record, "protected")
-                  else "exists" if record.outcome.endswith(" exists") else "permission")
-        self._writer.change(no, record, result=FAILED, reason=reason, detail=record.outcome,
-                            origin=self._writer.columns(no, "origin")[0] or record.location)
+        reason = (
+            "scan result"
+            if scan
+            else "retention"
+            if self._writer.take_note(record, "protected")
+            else "exists"
+            if record.outcome.endswith(" exists")
+            else "permission"
+        )
+        self._writer.change(
+            no,
+            record,
+            result=FAILED,
+            reason=reason,
+            detail=record.outcome,
+            origin=self._writer.columns(no, "origin")[0] or record.location,
+        )
 
     # --- helpers -------------------------------------------------------------------------------------------------
     def _close(self, record: Record, *, may_have_moved: bool = False) -> Opened | None:
@@ -256,7 +289,7 @@ class Uploads:
         writes = self._writer.session(record).writes
         opened = writes.pop(record.path, None)
         if opened is None and may_have_moved and writes:
-            name = record.path[record.path.rfind("/"):]
+            name = record.path[record.path.rfind("/") :]
             opened = writes.pop(next((path for path in writes if path.endswith(name)), ""), None)
         return None if opened is None else Opened(*opened)
 
@@ -267,15 +300,21 @@ class Uploads:
         a later block of an FTP upload.
         """
         user, session, time, size, result, delivery = self._writer.columns(
-            there.upload, "user, session, time, size, result, delivery")
+            there.upload, "user, session, time, size, result, delivery"
+        )
         if user != record.user or result != OK:
             return False
         if opened is None:
             return bool(session == record.session)
         is_unfinished = (not size and bool(record.size)) or (
-            session == record.session and self._writer.is_temporary(record.path))
-        if session == record.session and 0 < opened.size == size and not delivery and self._db.execute(
-                "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone():
+            session == record.session and self._writer.is_temporary(record.path)
+        )
+        if (
+            session == record.session
+            and 0 < opened.size == size
+            and not delivery
+            and self._db.execute("SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone()
+        ):
             return self._writer.state.level >= RELEASE_0_4
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
@@ -284,15 +323,21 @@ class Uploads:
         if (place := self._places.last(location)) is None or place.upload == no:
             return
         session, time, size, delivery = self._writer.columns(place.upload, "session, time, size, delivery")
-        if session == record.session and size == 0 and not delivery and record.time - time <= FRESH_MS and (
-                self._writer.columns(no, "size") != (0,)):
+        if (
+            session == record.session
+            and size == 0
+            and not delivery
+            and record.time - time <= FRESH_MS
+            and (self._writer.columns(no, "size") != (0,))
+        ):
             self._writer.change(place.upload, merged=no)
 
     def _resumed(self, record: Record, opened: Opened) -> None:
         if interrupted := self._take_partial(record):
             self._writer.step(interrupted, record, "resumed", record.location, other=record.no)
-            self._writer.step(record.no, record, "resumes", record.location, detail=size_text(opened.size),
-                              other=interrupted)
+            self._writer.step(
+                record.no, record, "resumes", record.location, detail=size_text(opened.size), other=interrupted
+            )
 
     def _take_partial(self, record: Record) -> int:
         key = (record.user, record.path)
@@ -310,14 +355,21 @@ class Uploads:
         return self._failures.add(record, UPLOAD, source, location, failure)
 
     def _never_stored(self, record: Record, path: str, opened: Opened, failure: Failure) -> None:
-        """Adds a failed row for an open without a result, unless the client may have left an existing file unchanged.
-        """
+        """Adds a failed row for an open without a result, unless the client may have left an existing file unchanged."""
         there = self._places.current(opened.location)
-        if there is not None and (opened.size or there.idx > opened.idx
-                                  or self._writer.columns(there.upload, "size") == (0,)):
+        if there is not None and (
+            opened.size or there.idx > opened.idx or self._writer.columns(there.upload, "size") == (0,)
+        ):
             return
-        began = record._replace(idx=opened.idx, time=opened.time, path=path, size=None, digest=None, no=opened.no,
-                                hash=bytes.fromhex(opened.hash))
+        began = record._replace(
+            idx=opened.idx,
+            time=opened.time,
+            path=path,
+            size=None,
+            digest=None,
+            no=opened.no,
+            hash=bytes.fromhex(opened.hash),
+        )
         self._failures.add(began, UPLOAD, ENDING, opened.location, failure)
 
 

@@ -138,17 +138,32 @@ class Writer:
         self.db.execute(
             "INSERT INTO transfers (no, idx, ordinal, time, kind, user, path, label, session, size, digest, result, "
             f"hash{names}) VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?{values})",
-            (record.no, record.idx, ordinal, record.time, kind, record.user, path, label_of(location),
-             self.client_of(record), record.size, packed(record.digest), result, record.hash[:HASH_BYTES],
-             *columns.values()))
+            (
+                record.no,
+                record.idx,
+                ordinal,
+                record.time,
+                kind,
+                record.user,
+                path,
+                label_of(location),
+                self.client_of(record),
+                record.size,
+                packed(record.digest),
+                result,
+                record.hash[:HASH_BYTES],
+                *columns.values(),
+            ),
+        )
         return record.no
 
     def change(self, no: int, result_from: Record | None = None, **columns: Any) -> None:
         """Changes a transfer. `result_from` is the record that now states its result."""
         if result_from is not None:
             columns |= {"last_idx": result_from.idx, "hash": result_from.hash[:HASH_BYTES]}
-        self.db.execute(f"UPDATE transfers SET {', '.join(f'{name} = ?' for name in columns)} WHERE no = ?",
-                        (*columns.values(), no))
+        self.db.execute(
+            f"UPDATE transfers SET {', '.join(f'{name} = ?' for name in columns)} WHERE no = ?", (*columns.values(), no)
+        )
         self.changed.add(no)
 
     def columns(self, no: int, names: str) -> tuple[Any, ...]:
@@ -163,20 +178,47 @@ class Writer:
         number, session = record.session or -record.no, self.session(record)
         if not session.is_stored:
             session.is_stored = True
-            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL,?,0,?,NULL)",
-                            (number, record.address, record.member, session.client, session.link, session.email))
+            self.db.execute(
+                "INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL,?,0,?,NULL)",
+                (number, record.address, record.member, session.client, session.link, session.email),
+            )
         if record.idx > self._last_uses.get(number, 0):
             self._last_uses[number] = record.idx
         return number
 
     # --- steps ---------------------------------------------------------------------------------------------------
-    def step(self, owner: int, record: Record, what: str, location: str, *, source: str | None = None,
-             detail: str | None = None, event: int | None = None, other: int | None = None) -> None:
+    def step(
+        self,
+        owner: int,
+        record: Record,
+        what: str,
+        location: str,
+        *,
+        source: str | None = None,
+        detail: str | None = None,
+        event: int | None = None,
+        other: int | None = None,
+    ) -> None:
         """Adds a step (steps.py) to the timeline of the transfer `owner`. Does nothing if that is 0."""
         if owner:
-            self.db.execute("INSERT OR REPLACE INTO steps VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)", (
-                owner, record.no, what, record.idx, record.time, record.user, self.client_of(record), location, source,
-                detail, event, other, *((record.size, packed(record.digest)) if what in ARRIVALS else (None, None))))
+            self.db.execute(
+                "INSERT OR REPLACE INTO steps VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
+                (
+                    owner,
+                    record.no,
+                    what,
+                    record.idx,
+                    record.time,
+                    record.user,
+                    self.client_of(record),
+                    location,
+                    source,
+                    detail,
+                    event,
+                    other,
+                    *((record.size, packed(record.digest)) if what in ARRIVALS else (None, None)),
+                ),
+            )
             if what in ARRIVALS:
                 self.add_name(owner, record.no, location)
 

@@ -38,7 +38,9 @@ MAX_HASHED_BYTES = 4 << 30
 MAX_HASHING = 2
 _RECEIPT = {"format": str, "transfer": receipts.TRANSFER, "key": str, **PROOF, "page_sha256": str, "signature": str}
 _FILES: dict[str, tuple[Callable[[formats.Report], str], str]] = {
-    "csv": (formats.as_csv, "text/csv"), "html": (formats.as_html, "text/html")}
+    "csv": (formats.as_csv, "text/csv"),
+    "html": (formats.as_html, "text/html"),
+}
 _REPORT_QUERY = (
     Field("user", "text", "report on this user; default: every user with a transfer or a miss in the period"),
     Field("group", "text", "instead of user: report on each member of this group"),
@@ -55,19 +57,38 @@ class ReportsApi:
     `key` returns the audit key for an actor, and `read` yields the content of a manifest.
     """
 
-    def __init__(self, state: ReplicatedState, transfers: Transfers, reader: AuditReader,
-                 key: Callable[[str], Awaitable[Ed25519PrivateKey]],
-                 read: Callable[[Manifest], AsyncGenerator[bytes, None]]) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        transfers: Transfers,
+        reader: AuditReader,
+        key: Callable[[str], Awaitable[Ed25519PrivateKey]],
+        read: Callable[[Manifest], AsyncGenerator[bytes, None]],
+    ) -> None:
         self._machine, self._transfers, self._reader, self._key = state.machine, transfers, reader, key
         self._read, self._hashing = read, trio.Semaphore(MAX_HASHING)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/transfers/{{id}}/receipt", "Get the signed receipt of a successful transfer",
-                      self._receipt, {"receipt": _RECEIPT, "html": str, "filename": str}, where=(ID,), managers=True),
-            Operation("GET", f"{V1}/reports/transfers", "Report each partner's volumes, failures and misses",
-                      self._report, formats.REPORT, query=_REPORT_QUERY, managers=True),
+            Operation(
+                "GET",
+                f"{V1}/transfers/{{id}}/receipt",
+                "Get the signed receipt of a successful transfer",
+                self._receipt,
+                {"receipt": _RECEIPT, "html": str, "filename": str},
+                where=(ID,),
+                managers=True,
+            ),
+            Operation(
+                "GET",
+                f"{V1}/reports/transfers",
+                "Report each partner's volumes, failures and misses",
+                self._report,
+                formats.REPORT,
+                query=_REPORT_QUERY,
+                managers=True,
+            ),
         ]
 
     async def _receipt(self, call: Call) -> Any:
@@ -82,11 +103,27 @@ class ReportsApi:
             return audit.count, *prove_records(audit, records_of(audit, transfer, timeline.steps))
 
         (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
-        checkpoint = sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
-                          records=count, root=root.hex())
+        checkpoint = sign(
+            key,
+            cluster=settings.cluster,
+            cluster_id=settings.cluster_id,
+            time=iso(now_ms()),
+            records=count,
+            root=root.hex(),
+        )
         origin = None if timeline.is_limited else await self._reader.read(lambda audit: origin_of(audit, transfer))
-        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol, transfer.link,
-                              origin, transfer.visitor_email, transfer.visitor_name)._asdict()
+        return receipts.issue(
+            key,
+            transfer.id,
+            checkpoint,
+            proofs,
+            computed,
+            transfer.protocol,
+            transfer.link,
+            origin,
+            transfer.visitor_email,
+            transfer.visitor_name,
+        )._asdict()
 
     async def _compute_digest(self, transfer: Transfer) -> str | None:
         """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""
@@ -113,14 +150,23 @@ class ReportsApi:
             return report
         formatter, media_type = _FILES[form]
         name = formats.filename_of(report, next(iter(which.values()), "all"), form)
-        return Response(await trio.to_thread.run_sync(formatter, report), media_type=media_type, headers={
-            "content-disposition": f'attachment; filename="{name}"', "x-content-type-options": "nosniff"})
+        return Response(
+            await trio.to_thread.run_sync(formatter, report),
+            media_type=media_type,
+            headers={"content-disposition": f'attachment; filename="{name}"', "x-content-type-options": "nosniff"},
+        )
 
 
 def _check_success(transfer: Transfer) -> None:
     if transfer.result == PENDING:
-        raise Rejected(Code.CONFLICT, f"transfer {transfer.id} has no receipt yet, because it is pending; see raftmft "
-                                      f"transfer show {transfer.id}")
+        raise Rejected(
+            Code.CONFLICT,
+            f"transfer {transfer.id} has no receipt yet, because it is pending; see raftmft "
+            f"transfer show {transfer.id}",
+        )
     if transfer.result != OK:
-        raise Rejected(Code.CONFLICT, f"transfer {transfer.id} has no receipt, because it has failed"
-                       f"{transfer.reason and f' ({transfer.reason})'}; see raftmft transfer show {transfer.id}")
+        raise Rejected(
+            Code.CONFLICT,
+            f"transfer {transfer.id} has no receipt, because it has failed"
+            f"{transfer.reason and f' ({transfer.reason})'}; see raftmft transfer show {transfer.id}",
+        )

@@ -16,12 +16,25 @@ Report = dict[str, Any]
 COUNTS = ("uploads", "upload_bytes", "failed_uploads", "downloads", "download_bytes", "failed_downloads", "pending")
 _COUNTS = dict.fromkeys(COUNTS, int)
 REPORT = {
-    "cluster": str, "period": str, "zone": str, "first_day": str, "last_day": str, "since": str, "until": str,
-    "complete": bool, "partners": [{
-        "user": str, **_COUNTS, "days": [{"date": str, **_COUNTS}],
-        "visitors": [{"email": (str, None), "name": (str, None), **_COUNTS}],
-        "failures": [{"kind": str, "reason": str, "count": int}],
-        "misses": [{"id": int, "deadline": str, "text": str, "state": str, "resolved": (str, None)}]}]}
+    "cluster": str,
+    "period": str,
+    "zone": str,
+    "first_day": str,
+    "last_day": str,
+    "since": str,
+    "until": str,
+    "complete": bool,
+    "partners": [
+        {
+            "user": str,
+            **_COUNTS,
+            "days": [{"date": str, **_COUNTS}],
+            "visitors": [{"email": (str, None), "name": (str, None), **_COUNTS}],
+            "failures": [{"kind": str, "reason": str, "count": int}],
+            "misses": [{"id": int, "deadline": str, "text": str, "state": str, "resolved": (str, None)}],
+        }
+    ],
+}
 _STATES = {"open": "still open", "resolved": "resolved late", "dismissed": "dismissed"}
 
 
@@ -44,20 +57,39 @@ def failures_text(partner: Report) -> str:
 
 def visitor_lines(partner: Report) -> list[str]:
     """Returns a line like "eve@example.org: 2 downloads" for each visitor of a partner's links."""
-    nouns = {"uploads": "upload", "downloads": "download", "failed_uploads": "failed upload",
-             "failed_downloads": "failed download", "pending": "pending transfer"}
-    return [f"{visitor_text(one['email'], one['name'])}: "
-            + ", ".join(counted(one[key], noun) for key, noun in nouns.items() if one[key])
-            for one in partner.get("visitors", ())]
+    nouns = {
+        "uploads": "upload",
+        "downloads": "download",
+        "failed_uploads": "failed upload",
+        "failed_downloads": "failed download",
+        "pending": "pending transfer",
+    }
+    return [
+        f"{visitor_text(one['email'], one['name'])}: "
+        + ", ".join(counted(one[key], noun) for key, noun in nouns.items() if one[key])
+        for one in partner.get("visitors", ())
+    ]
 
 
 def as_csv(report: Report) -> str:
     """Returns one row for each partner. It begins with a byte order mark, without which Excel assumes a code page."""
     period = ("first_day", "last_day", "zone", "complete")
     about = [str(report[name]).lower() if name == "complete" else report[name] for name in period]
-    return BOM + csv_text([("user", *period, *COUNTS, "misses", "failures"), *(
-        (partner["user"], *about, *(partner[name] for name in COUNTS), len(partner["misses"]), failures_text(partner))
-        for partner in report["partners"])])
+    return BOM + csv_text(
+        [
+            ("user", *period, *COUNTS, "misses", "failures"),
+            *(
+                (
+                    partner["user"],
+                    *about,
+                    *(partner[name] for name in COUNTS),
+                    len(partner["misses"]),
+                    failures_text(partner),
+                )
+                for partner in report["partners"]
+            ),
+        ]
+    )
 
 
 def as_text(report: Report) -> str:
@@ -82,40 +114,70 @@ def as_html(report: Report, introduction: str = "") -> str:
 def _section(report: Report, partner: Report) -> list[Html]:
     parts = [tag("h1", title_of(report)), tag("p", _scope(report)), pages.facts(_totals(partner))]
     if len(partner["days"]) > 1:
-        parts += [tag("h2", "By day"), pages.table(
-            ("Date", "Uploads", "Uploaded", "Downloads", "Downloaded", "Failed"),
-            [(day["date"], f"{day['uploads']:,}", size_text(day["upload_bytes"]), f"{day['downloads']:,}",
-              size_text(day["download_bytes"]), f"{day['failed_uploads'] + day['failed_downloads']:,}")
-             for day in partner["days"]], numbers=range(1, 6))]
+        parts += [
+            tag("h2", "By day"),
+            pages.table(
+                ("Date", "Uploads", "Uploaded", "Downloads", "Downloaded", "Failed"),
+                [
+                    (
+                        day["date"],
+                        f"{day['uploads']:,}",
+                        size_text(day["upload_bytes"]),
+                        f"{day['downloads']:,}",
+                        size_text(day["download_bytes"]),
+                        f"{day['failed_uploads'] + day['failed_downloads']:,}",
+                    )
+                    for day in partner["days"]
+                ],
+                numbers=range(1, 6),
+            ),
+        ]
     if visitors := visitor_lines(partner):
         parts += [tag("h2", "Visitors of links"), *(tag("p", line) for line in visitors)]
     if partner["failures"]:
-        parts += [tag("h2", "Failures by reason"), pages.table(
-            ("Transfer", "Reason", "Count"),
-            [(one["kind"], one["reason"], f"{one['count']:,}") for one in partner["failures"]], numbers=[2])]
+        parts += [
+            tag("h2", "Failures by reason"),
+            pages.table(
+                ("Transfer", "Reason", "Count"),
+                [(one["kind"], one["reason"], f"{one['count']:,}") for one in partner["failures"]],
+                numbers=[2],
+            ),
+        ]
     if partner["misses"]:
-        parts += [tag("h2", "Missed deadlines"), pages.table(
-            ("Deadline", "What was missed", "State"),
-            [(_time(one["deadline"]), one["text"], _state(one)) for one in partner["misses"]])]
+        parts += [
+            tag("h2", "Missed deadlines"),
+            pages.table(
+                ("Deadline", "What was missed", "State"),
+                [(_time(one["deadline"]), one["text"], _state(one)) for one in partner["misses"]],
+            ),
+        ]
     return parts
 
 
 def _scope(report: Report) -> str:
-    return (f"From the file transfer service {report['cluster']}. Dates and times are in {report['zone']}."
-            + " The period has not ended yet, so the numbers are incomplete." * (not report["complete"]))
+    return (
+        f"From the file transfer service {report['cluster']}. Dates and times are in {report['zone']}."
+        + " The period has not ended yet, so the numbers are incomplete." * (not report["complete"])
+    )
 
 
 def _totals(partner: Report) -> Sequence[tuple[str, str]]:
     def volume(kind: str) -> str:
         visits = sum(one[f"{kind}s"] for one in partner.get("visitors", ()))
-        return (f"{counted(partner[f'{kind}s'], 'file')}, {size_text(partner[f'{kind}_bytes'])}"
-                + f" ({counted(visits, 'file')} by visitors of links)" * bool(visits))
+        return (
+            f"{counted(partner[f'{kind}s'], 'file')}, {size_text(partner[f'{kind}_bytes'])}"
+            + f" ({counted(visits, 'file')} by visitors of links)" * bool(visits)
+        )
 
-    return [("Partner", partner["user"]), ("Uploaded", volume("upload")), ("Downloaded", volume("download")),
-            ("Failed uploads", f"{partner['failed_uploads']:,}"),
-            ("Failed downloads", f"{partner['failed_downloads']:,}"),
-            *[("Pending transfers", f"{partner['pending']:,}")] * bool(partner["pending"]),
-            ("Missed deadlines", f"{len(partner['misses']):,}")]
+    return [
+        ("Partner", partner["user"]),
+        ("Uploaded", volume("upload")),
+        ("Downloaded", volume("download")),
+        ("Failed uploads", f"{partner['failed_uploads']:,}"),
+        ("Failed downloads", f"{partner['failed_downloads']:,}"),
+        *[("Pending transfers", f"{partner['pending']:,}")] * bool(partner["pending"]),
+        ("Missed deadlines", f"{len(partner['misses']):,}"),
+    ]
 
 
 def _state(miss: Report) -> str:

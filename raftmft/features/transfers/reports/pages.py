@@ -56,26 +56,46 @@ def block(name: str, parts: Iterable[Html]) -> Html:
 
 def facts(rows: Iterable[tuple[str, object]]) -> Html:
     """Returns a table with a label and a value in each row."""
-    return block("table", (tag("tr", tag("th", label, attributes='scope="row"'), tag("td", value))
-                           for label, value in rows))
+    return block(
+        "table", (tag("tr", tag("th", label, attributes='scope="row"'), tag("td", value)) for label, value in rows)
+    )
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], numbers: Container[int] = ()) -> Html:
     """Returns a table. `numbers` has the positions of the columns that are aligned to the right."""
+
     def row(cell: str, values: Sequence[object]) -> Html:
-        return tag("tr", *(tag(cell, value, attributes='class="number"' * (position in numbers))
-                           for position, value in enumerate(values)))
+        return tag(
+            "tr",
+            *(
+                tag(cell, value, attributes='class="number"' * (position in numbers))
+                for position, value in enumerate(values)
+            ),
+        )
 
     return block("table", [row("th", columns), *(row("td", values) for values in rows)])
 
 
 def page(title: str, parts: Iterable[Html]) -> str:
     """Returns a complete page."""
-    return "\n".join([
-        "<!doctype html>", '<html lang="en">', "<head>", '<meta charset="utf-8">',
-        """<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">""",
-        '<meta name="viewport" content="width=device-width, initial-scale=1">', tag("title", title),
-        f"<style>{_STYLE}</style>", "</head>", "<body>", block("main", parts), "</body>", "</html>", ""])
+    return "\n".join(
+        [
+            "<!doctype html>",
+            '<html lang="en">',
+            "<head>",
+            '<meta charset="utf-8">',
+            """<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">""",
+            '<meta name="viewport" content="width=device-width, initial-scale=1">',
+            tag("title", title),
+            f"<style>{_STYLE}</style>",
+            "</head>",
+            "<body>",
+            block("main", parts),
+            "</body>",
+            "</html>",
+            "",
+        ]
+    )
 
 
 def exact_size(size: int) -> str:

@@ -43,11 +43,25 @@ from raftmft.text.encodings import text_of_bytes
 
 FORMAT = "raftmft receipt 1"
 ALGORITHM = "BLAKE3"
-TRANSFER = {"id": str, "kind": str, "name": str, "path": str, "uploaded_as": (str, None), "size": (int, None),
-            "digest": (str, None), "digest_computed": bool, "algorithm": str, "time": str, "user": str,
-            "address": (str, None), "protocol": (str, None), "link": (int, None),
-            "visitor_email": (str, None), "visitor_name": (str, None),
-            "pulled_from": (dict.fromkeys(PullOrigin._fields, str), None)}
+TRANSFER = {
+    "id": str,
+    "kind": str,
+    "name": str,
+    "path": str,
+    "uploaded_as": (str, None),
+    "size": (int, None),
+    "digest": (str, None),
+    "digest_computed": bool,
+    "algorithm": str,
+    "time": str,
+    "user": str,
+    "address": (str, None),
+    "protocol": (str, None),
+    "link": (int, None),
+    "visitor_email": (str, None),
+    "visitor_name": (str, None),
+    "pulled_from": (dict.fromkeys(PullOrigin._fields, str), None),
+}
 BEGIN, END = "-----BEGIN RAFTMFT RECEIPT-----", "-----END RAFTMFT RECEIPT-----"
 NO_DIGEST = "the file was not uploaded in one piece from start to end, for example because the upload was resumed"
 READ_BYTES = 1 << 20
@@ -65,17 +79,37 @@ class Issued(NamedTuple):
     filename: str
 
 
-def issue(key: Ed25519PrivateKey, transfer_id: str, checkpoint: dict[str, Any], proofs: list[dict[str, Any]],
-          computed_digest: str | None = None, protocol: str = "", link: int | None = None,
-          origin: PullOrigin | None = None, email: str | None = None, visitor_name: str | None = None) -> Issued:
+def issue(
+    key: Ed25519PrivateKey,
+    transfer_id: str,
+    checkpoint: dict[str, Any],
+    proofs: list[dict[str, Any]],
+    computed_digest: str | None = None,
+    protocol: str = "",
+    link: int | None = None,
+    origin: PullOrigin | None = None,
+    email: str | None = None,
+    visitor_name: str | None = None,
+) -> Issued:
     """Returns the receipt for the proofs of an upload and its final renames, or of a download's open and end."""
     transfer = _summary(transfer_id, [proof["record"] for proof in proofs])
-    transfer |= {"digest": computed_digest or transfer["digest"], "digest_computed": bool(computed_digest),
-                 "protocol": protocol or None, "link": link, "pulled_from": origin and origin._asdict(),
-                 "visitor_email": email, "visitor_name": visitor_name}
+    transfer |= {
+        "digest": computed_digest or transfer["digest"],
+        "digest_computed": bool(computed_digest),
+        "protocol": protocol or None,
+        "link": link,
+        "pulled_from": origin and origin._asdict(),
+        "visitor_email": email,
+        "visitor_name": visitor_name,
+    }
     name = pages.filename("receipt", transfer_id, transfer["name"], extension="html")
-    receipt = {"format": FORMAT, "transfer": transfer, "key": _fingerprint(signing.public_line(key)),
-               "checkpoint": checkpoint, "proofs": proofs}
+    receipt = {
+        "format": FORMAT,
+        "transfer": transfer,
+        "key": _fingerprint(signing.public_line(key)),
+        "checkpoint": checkpoint,
+        "proofs": proofs,
+    }
     page = _page(receipt)
     receipt["page_sha256"] = _page_hash(page)
     receipt["signature"] = key.sign(_statement(receipt)).hex()
@@ -99,8 +133,10 @@ def verified(data: bytes, public: str) -> Receipt:
         if receipt["format"] != FORMAT:
             raise ValueError
         if receipt["key"] != _fingerprint(public):
-            raise RaftmftError(f"this receipt names the key {clipped(str(receipt['key']), 64)}, but --key is "
-                               f"{_fingerprint(public)}; ask the issuer for the audit key of that time")
+            raise RaftmftError(
+                f"this receipt names the key {clipped(str(receipt['key']), 64)}, but --key is "
+                f"{_fingerprint(public)}; ask the issuer for the audit key of that time"
+            )
         key.verify(bytes.fromhex(receipt["signature"]), _statement(receipt))
     except InvalidSignature:
         raise RaftmftError("the data of this receipt was modified after it was signed; do not rely on it") from None
@@ -108,8 +144,10 @@ def verified(data: bytes, public: str) -> Receipt:
         raise RaftmftError(_NOT_A_RECEIPT) from None
     signing.verified(receipt, public)
     if page is not None and _page_hash(page) != receipt["page_sha256"]:
-        raise RaftmftError("the text of this page was changed after it was signed, or a browser has saved it again; do "
-                           "not rely on it, and ask the issuer for the original file")
+        raise RaftmftError(
+            "the text of this page was changed after it was signed, or a browser has saved it again; do "
+            "not rely on it, and ask the issuer for the original file"
+        )
     return receipt
 
 
@@ -120,14 +158,19 @@ def check_file(receipt: Receipt, content: IO[bytes]) -> None:
         digest.update(piece)
         size += len(piece)
     if transfer["size"] not in (None, size):
-        raise RaftmftError(f"the receipt is genuine, but for a different file: it has {transfer['size']} bytes, and "
-                           f"yours has {size}")
+        raise RaftmftError(
+            f"the receipt is genuine, but for a different file: it has {transfer['size']} bytes, and yours has {size}"
+        )
     if not transfer["digest"]:
-        raise RaftmftError("the receipt is genuine and the size does not differ, but the content cannot be compared: "
-                           f"there is no digest, because {NO_DIGEST}")
+        raise RaftmftError(
+            "the receipt is genuine and the size does not differ, but the content cannot be compared: "
+            f"there is no digest, because {NO_DIGEST}"
+        )
     if digest.hexdigest() != transfer["digest"]:
-        raise RaftmftError(f"the receipt is genuine, but for a different file: its {ALGORITHM} digest is "
-                           f"{transfer['digest']}, and yours has {digest.hexdigest()}")
+        raise RaftmftError(
+            f"the receipt is genuine, but for a different file: its {ALGORITHM} digest is "
+            f"{transfer['digest']}, and yours has {digest.hexdigest()}"
+        )
 
 
 def _summary(transfer_id: str, records: Sequence[Record]) -> dict[str, Any]:
@@ -138,9 +181,19 @@ def _summary(transfer_id: str, records: Sequence[Record]) -> dict[str, Any]:
     main = first if is_upload else last
     # The end of a download counts the bytes of its last session. Only the open has the size of the file.
     size = first["size"] if first["kind"] != "read_end" else None
-    return {"id": transfer_id, "kind": "upload" if is_upload else "download", "name": path.rpartition("/")[2],
-            "path": path, "uploaded_as": first["path"] if is_renamed else None, "size": size, "digest": main["digest"],
-            "algorithm": ALGORITHM, "time": iso(main["time"]), "user": main["user"], "address": main["address"]}
+    return {
+        "id": transfer_id,
+        "kind": "upload" if is_upload else "download",
+        "name": path.rpartition("/")[2],
+        "path": path,
+        "uploaded_as": first["path"] if is_renamed else None,
+        "size": size,
+        "digest": main["digest"],
+        "algorithm": ALGORITHM,
+        "time": iso(main["time"]),
+        "user": main["user"],
+        "address": main["address"],
+    }
 
 
 def _page(receipt: Receipt) -> str:
@@ -150,34 +203,62 @@ def _page(receipt: Receipt) -> str:
     rows: list[tuple[str, object]] = [("File", tag("strong", transfer["name"])), ("Path", transfer["path"])]
     if transfer["uploaded_as"]:
         rows.append(("Uploaded as", f"{transfer['uploaded_as']}, renamed at {_time(iso(last['time']))}"))
-    rows += [("Size", "Not recorded" if size is None else pages.exact_size(size)),
-             (f"{ALGORITHM} digest", tag("code", digest) if digest else f"Not recorded, because {NO_DIGEST}"),
-             *[("Source of the digest", "The stored file, when this receipt was issued")] * transfer["digest_computed"],
-             ("Completed", _time(transfer["time"])),
-             ("Uploaded by" if is_upload else "Downloaded by", _who(transfer)),
-             *[("Name given", f"{transfer['visitor_name']} (not verified)")] * bool(transfer["visitor_name"]),
-             ("Server address" if transfer["pulled_from"] else "Client address",
-              transfer["address"] or "Not recorded"),
-             ("Protocol", _protocol(transfer["protocol"])), ("Transfer ID", transfer["id"])]
+    rows += [
+        ("Size", "Not recorded" if size is None else pages.exact_size(size)),
+        (f"{ALGORITHM} digest", tag("code", digest) if digest else f"Not recorded, because {NO_DIGEST}"),
+        *[("Source of the digest", "The stored file, when this receipt was issued")] * transfer["digest_computed"],
+        ("Completed", _time(transfer["time"])),
+        ("Uploaded by" if is_upload else "Downloaded by", _who(transfer)),
+        *[("Name given", f"{transfer['visitor_name']} (not verified)")] * bool(transfer["visitor_name"]),
+        ("Server address" if transfer["pulled_from"] else "Client address", transfer["address"] or "Not recorded"),
+        ("Protocol", _protocol(transfer["protocol"])),
+        ("Transfer ID", transfer["id"]),
+    ]
     if origin := transfer["pulled_from"]:
         rows += [("Job", origin["job"]), ("Connection", origin["connection"]), ("Remote path", origin["path"])]
     command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)
-    return pages.page(f"{title}: {transfer['name']}", [
-        tag("h1", title),
-        tag("p", "The file transfer service ", tag("strong", checkpoint["cluster"]),
-            " has received and stored this file." if is_upload else " has sent this file completely."),
-        pages.facts(rows),
-        tag("h2", "Signature"),
-        pages.facts([("Issued", _time(checkpoint["time"])), ("Audit key", tag("code", receipt["key"])),
-                     ("Cluster ID", tag("code", checkpoint["cluster_id"]))]),
-        tag("h2", "How to verify this receipt"),
-        tag("p", "This page contains a signed proof that the transfer is in the service's audit log. Keep the original "
-                 "HTML file, because a printout cannot be verified. Ask the service's operator for the public audit "
-                 "key (audit.pub), and run this command, which needs no network:"),
-        tag("p", tag("code", command)),
-        *([tag("p", "To compare only the digest, run ", tag("code", "b3sum YOUR_FILE"),
-               f". {ALGORITHM} digests differ from SHA-256 digests.")] if digest else []),
-        tag("details", tag("summary", "Signed proof"), Html(f"<pre>{BEGIN}{END}</pre>"))])
+    return pages.page(
+        f"{title}: {transfer['name']}",
+        [
+            tag("h1", title),
+            tag(
+                "p",
+                "The file transfer service ",
+                tag("strong", checkpoint["cluster"]),
+                " has received and stored this file." if is_upload else " has sent this file completely.",
+            ),
+            pages.facts(rows),
+            tag("h2", "Signature"),
+            pages.facts(
+                [
+                    ("Issued", _time(checkpoint["time"])),
+                    ("Audit key", tag("code", receipt["key"])),
+                    ("Cluster ID", tag("code", checkpoint["cluster_id"])),
+                ]
+            ),
+            tag("h2", "How to verify this receipt"),
+            tag(
+                "p",
+                "This page contains a signed proof that the transfer is in the service's audit log. Keep the original "
+                "HTML file, because a printout cannot be verified. Ask the service's operator for the public audit "
+                "key (audit.pub), and run this command, which needs no network:",
+            ),
+            tag("p", tag("code", command)),
+            *(
+                [
+                    tag(
+                        "p",
+                        "To compare only the digest, run ",
+                        tag("code", "b3sum YOUR_FILE"),
+                        f". {ALGORITHM} digests differ from SHA-256 digests.",
+                    )
+                ]
+                if digest
+                else []
+            ),
+            tag("details", tag("summary", "Signed proof"), Html(f"<pre>{BEGIN}{END}</pre>")),
+        ],
+    )
 
 
 def _who(transfer: dict[str, Any]) -> str:
@@ -196,8 +277,7 @@ def _time(text: str) -> str:
 
 
 def _split(text: str) -> tuple[Receipt, str]:
-    """Returns the receipt in a page, and the page without it. A file's name may look like a block, so the last counts.
-    """
+    """Returns the receipt in a page, and the page without it. A file's name may look like a block, so the last counts."""
     if not (blocks := list(_BLOCK.finditer(text))):
         raise RaftmftError(_NOT_A_RECEIPT)
     encoded = "".join(blocks[-1][1].split())
@@ -207,7 +287,7 @@ def _split(text: str) -> tuple[Receipt, str]:
         receipt = {}
     if not receipt or base64.b64encode(_canonical(receipt)).decode() != encoded:
         raise RaftmftError("the signed proof in this page is damaged; ask the issuer for the original file")
-    return receipt, text[:blocks[-1].start(1)] + text[blocks[-1].end(1):]
+    return receipt, text[: blocks[-1].start(1)] + text[blocks[-1].end(1) :]
 
 
 def _text(data: bytes) -> str:

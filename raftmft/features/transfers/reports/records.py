@@ -17,8 +17,14 @@ MAX_RENAMES = 8
 def records_of(audit: AuditLog, transfer: Transfer, steps: Iterable[Step]) -> list[Record]:
     """Returns the records of a successful transfer, oldest first. `steps` is its timeline. Raises RaftmftError."""
     kind = "publish" if transfer.kind == UPLOAD else "read_end"
-    result = next((record for record in _at(audit, transfer.record_index, None, kind)
-                   if record["hash"] == transfer.record_hash and record["outcome"] == "ok"), None)
+    result = next(
+        (
+            record
+            for record in _at(audit, transfer.record_index, None, kind)
+            if record["hash"] == transfer.record_hash and record["outcome"] == "ok"
+        ),
+        None,
+    )
     if result is None:
         raise RaftmftError(f"the audit log has no record that proves transfer {transfer.id}; see raftmft audit verify")
     if transfer.kind == UPLOAD:
@@ -43,11 +49,20 @@ def _renames(audit: AuditLog, transfer: Transfer, publish: Record, steps: Iterab
     """
     path = publish["path"]
     is_final = path == transfer.path
-    indexes = [step.raft_index for step in steps if step.step in ("renamed", "moved") and step.user == transfer.user
-               and step.raft_index > publish["index"]]
+    indexes = [
+        step.raft_index
+        for step in steps
+        if step.step in ("renamed", "moved") and step.user == transfer.user and step.raft_index > publish["index"]
+    ]
     for index in indexes[:MAX_RENAMES]:
-        rename = next((record for record in _at(audit, index, transfer.user, "rename")
-                       if record["path"] == path and record["outcome"] == "ok"), None)
+        rename = next(
+            (
+                record
+                for record in _at(audit, index, transfer.user, "rename")
+                if record["path"] == path and record["outcome"] == "ok"
+            ),
+            None,
+        )
         if rename is None:
             return
         is_prompt = rename["session"] == publish["session"] and rename["time"] - publish["time"] <= FRESH_MS

@@ -50,13 +50,21 @@ class _Total(NamedTuple):
     name: str | None
 
 
-async def report_of(machine: Machine, transfers: Transfers, period: Period, *, user: str | None = None,
-                    group: str | None = None, actor: str = "") -> Report:
+async def report_of(
+    machine: Machine,
+    transfers: Transfers,
+    period: Period,
+    *,
+    user: str | None = None,
+    group: str | None = None,
+    actor: str = "",
+) -> Report:
     """Returns the report on a user, on the members of a group, or else on all users who appear in the period.
 
     If `actor` is a manager, other users and groups are treated as if they did not exist.
     Raises Rejected for a request that cannot succeed, and another RaftmftError if the numbers would be incomplete.
     """
+
     def read(db: sqlite3.Connection) -> tuple[dict[str, list[_Total]], dict[str, list[Miss]], list[str]]:
         with open_accounts(db, machine.path, actor) as accounts:
             return _totals(db, accounts, period, user), _misses(accounts, period, user), accounts.members(group)
@@ -66,24 +74,38 @@ async def report_of(machine: Machine, transfers: Transfers, period: Period, *, u
         raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
     users = _partners(machine, actor, members if group else (totals.keys() | misses.keys()) - {""}, user, group)
     partners = await trio.to_thread.run_sync(
-        lambda: [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users])
-    return {"cluster": machine.settings.cluster, "period": period.kind, "zone": period.zone.key,
-            "first_day": str(period.days[0].date), "last_day": str(period.days[-1].date),
-            "since": period.local(period.since_ms), "until": period.local(period.until_ms),
-            "complete": period.is_complete, "partners": partners}
+        lambda: [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users]
+    )
+    return {
+        "cluster": machine.settings.cluster,
+        "period": period.kind,
+        "zone": period.zone.key,
+        "first_day": str(period.days[0].date),
+        "last_day": str(period.days[-1].date),
+        "since": period.local(period.since_ms),
+        "until": period.local(period.until_ms),
+        "complete": period.is_complete,
+        "partners": partners,
+    }
 
 
 def _misses(accounts: Accounts, period: Period, user: str | None) -> dict[str, list[Miss]]:
     where, values = ("", ()) if user is None else ("AND user = ?", (user,))
     misses: dict[str, list[Miss]] = {}
     try:
-        rows = accounts.view.rows(f"SELECT * FROM misses WHERE deadline_ms >= ? AND deadline_ms < ? {where}",
-                                  period.since_ms, period.until_ms, *values, level=EXPECTED_FILES)
+        rows = accounts.view.rows(
+            f"SELECT * FROM misses WHERE deadline_ms >= ? AND deadline_ms < ? {where}",
+            period.since_ms,
+            period.until_ms,
+            *values,
+            level=EXPECTED_FILES,
+        )
     except sqlite3.Error as error:
         raise read_failure(error, "the state") from None
     for miss in map(Miss._make, rows):
         if accounts.is_limited and not (
-                accounts.periods(miss.user) and miss.deadline_ms > accounts.removed_ms(miss.user)):
+            accounts.periods(miss.user) and miss.deadline_ms > accounts.removed_ms(miss.user)
+        ):
             continue
         if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
             misses.setdefault(miss.user, []).append(miss)
@@ -102,8 +124,11 @@ def _partners(machine: Machine, actor: str, found: Iterable[str], user: str | No
         raise Rejected(Code.NOT_FOUND, missing(GROUP, group))
     users = sorted(found)
     if len(users) > MAX_PARTNERS:
-        raise Rejected(Code.LIMIT, f"this report would have {len(users):,} partners, and the limit is "
-                                   f"{MAX_PARTNERS:,}; select a user or a smaller group")
+        raise Rejected(
+            Code.LIMIT,
+            f"this report would have {len(users):,} partners, and the limit is "
+            f"{MAX_PARTNERS:,}; select a user or a smaller group",
+        )
     return users
 
 
@@ -118,11 +143,13 @@ def _totals(db: sqlite3.Connection, accounts: Accounts, period: Period, user: st
     for day, (low, high) in enumerate(zip(keys, keys[1:], strict=False)):
         # Only the names that were ever given up need to be looked up for each transfer.
         for owner, *row in db.execute(
-                "SELECT CASE WHEN EXISTS (SELECT 1 FROM moves WHERE source = '/' || t.user) THEN "
-                "owner(user, idx) ELSE user END, kind, result, reason, sum(coalesce(times, 1)), "
-                "coalesce(sum(size), 0), is_visit, email, name FROM transfers t LEFT JOIN sessions ON is_visit AND "
-                f"id = session WHERE no >= ? AND no < ? AND merged IS NULL {of_user} "
-                "GROUP BY 1, 2, 3, 4, 7, 8, 9", (low, high, *names)):
+            "SELECT CASE WHEN EXISTS (SELECT 1 FROM moves WHERE source = '/' || t.user) THEN "
+            "owner(user, idx) ELSE user END, kind, result, reason, sum(coalesce(times, 1)), "
+            "coalesce(sum(size), 0), is_visit, email, name FROM transfers t LEFT JOIN sessions ON is_visit AND "
+            f"id = session WHERE no >= ? AND no < ? AND merged IS NULL {of_user} "
+            "GROUP BY 1, 2, 3, 4, 7, 8, 9",
+            (low, high, *names),
+        ):
             total = _Total(day, *row)
             if owner.startswith(":"):
                 total = total._replace(email=None, name=None)
@@ -133,11 +160,16 @@ def _totals(db: sqlite3.Connection, accounts: Accounts, period: Period, user: st
 
 def _check_gaps(db: sqlite3.Connection, low: int, high: int) -> None:
     """Raises RaftmftError if the index lacks records between the last transfer before a period and the first after."""
-    gap = db.execute("SELECT first, last FROM gaps WHERE start + records >= ?1 AND start < "
-                     "coalesce((SELECT min(no) FROM transfers WHERE no >= ?2), start + 1)", (low, high)).fetchone()
+    gap = db.execute(
+        "SELECT first, last FROM gaps WHERE start + records >= ?1 AND start < "
+        "coalesce((SELECT min(no) FROM transfers WHERE no >= ?2), start + 1)",
+        (low, high),
+    ).fetchone()
     if gap is not None:
-        raise RaftmftError(f"the audit records of the indexes {gap[0]} to {gap[1]} cannot be read, so this report "
-                           "would be incomplete; see raftmft check")
+        raise RaftmftError(
+            f"the audit records of the indexes {gap[0]} to {gap[1]} cannot be read, so this report "
+            "would be incomplete; see raftmft check"
+        )
 
 
 def _partner(user: str, period: Period, totals: Iterable[_Total], misses: Iterable[Miss]) -> Report:
@@ -152,13 +184,20 @@ def _partner(user: str, period: Period, totals: Iterable[_Total], misses: Iterab
             if visitor not in visitors and len(visitors) >= MAX_VISITORS:
                 visitor = ("", "")
             _count(visitors.setdefault(visitor, dict.fromkeys(COUNTS, 0)), total)
-    return {"user": user, **{name: sum(counts[name] for counts in days) for name in COUNTS},
-            "days": [{"date": str(day.date), **counts} for day, counts in zip(period.days, days, strict=True)],
-            "visitors": [{"email": email or None, "name": name or None, **counts}
-                         for (email, name), counts in sorted(visitors.items())],
-            "failures": [{"kind": kind, "reason": reason, "count": count} for (kind, reason), count in sorted(
-                failures.items(), key=lambda item: (-item[1], item[0]))],
-            "misses": [_miss(miss, period) for miss in sorted(misses, key=lambda one: (one.deadline_ms, one.id))]}
+    return {
+        "user": user,
+        **{name: sum(counts[name] for counts in days) for name in COUNTS},
+        "days": [{"date": str(day.date), **counts} for day, counts in zip(period.days, days, strict=True)],
+        "visitors": [
+            {"email": email or None, "name": name or None, **counts}
+            for (email, name), counts in sorted(visitors.items())
+        ],
+        "failures": [
+            {"kind": kind, "reason": reason, "count": count}
+            for (kind, reason), count in sorted(failures.items(), key=lambda item: (-item[1], item[0]))
+        ],
+        "misses": [_miss(miss, period) for miss in sorted(misses, key=lambda one: (one.deadline_ms, one.id))],
+    }
 
 
 def _count(counts: dict[str, int], total: _Total) -> None:
@@ -174,5 +213,10 @@ def _miss(miss: Miss, period: Period) -> dict[str, Any]:
         text = f"{miss.file.rpartition('/')[2]} was not collected in time"
     else:
         text = f"The expected files ({miss.names}) had not all arrived"
-    return {"id": miss.id, "deadline": period.local(miss.deadline_ms), "text": text, "state": miss.state,
-            "resolved": period.local(miss.resolved_ms) if miss.resolved_ms else None}
+    return {
+        "id": miss.id,
+        "deadline": period.local(miss.deadline_ms),
+        "text": text,
+        "state": miss.state,
+        "resolved": period.local(miss.resolved_ms) if miss.resolved_ms else None,
+    }

@@ -51,8 +51,10 @@ class Vouched:
 
     def has_key(self, key: bytes, address: str) -> bool:
         """Whether the entry allows this key from this address. This is for users who have no account yet."""
-        return any(fingerprint == fingerprint_of(key) and admits(limits.sources, parse_host(address))
-                   for _, fingerprint, limits in map(parse_key_line, self.entry.keys))
+        return any(
+            fingerprint == fingerprint_of(key) and admits(limits.sources, parse_host(address))
+            for _, fingerprint, limits in map(parse_key_line, self.entry.keys)
+        )
 
 
 class Directories:
@@ -61,9 +63,9 @@ class Directories:
     `on_result(name, health)` is called after each attempt to use a directory.
     """
 
-    def __init__(self, state: ReplicatedState, vault: Vault,
-                 arrange: Callable[[list[Change], str], Awaitable[Any]],
-                 queue: Stage) -> None:
+    def __init__(
+        self, state: ReplicatedState, vault: Vault, arrange: Callable[[list[Change], str], Awaitable[Any]], queue: Stage
+    ) -> None:
         self._state, self._vault, self._arrange = state, vault, arrange
         self._servers: dict[str, tuple[Fields, Servers]] = {}
         self._queue = queue
@@ -79,8 +81,11 @@ class Directories:
         """Whether a directory is responsible for this account, which need not exist yet."""
         if self._state.machine.users.get(user) is not None:
             return bool(self.owner(user))
-        return (bool(self._state.machine.catalog.names(DIRECTORY)) and user == account_name(user)
-                and user_name_problem(user) is None)
+        return (
+            bool(self._state.machine.catalog.names(DIRECTORY))
+            and user == account_name(user)
+            and user_name_problem(user) is None
+        )
 
     def owner(self, user: str) -> str:
         """Returns the name of the account's directory; "" for a local or unknown user."""
@@ -90,9 +95,14 @@ class Directories:
         """Whether the account's directory was removed."""
         return bool(owner := self.owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
 
-    async def authenticate(self, user: str, password: bytes | None, address: str,
-                           verified: VerifiedPasswords | None = None,
-                           on_turn: Callable[[], None] = lambda: None) -> Vouched:
+    async def authenticate(
+        self,
+        user: str,
+        password: bytes | None,
+        address: str,
+        verified: VerifiedPasswords | None = None,
+        on_turn: Callable[[], None] = lambda: None,
+    ) -> Vouched:
         """Asks the responsible directories about a user, and changes nothing. Raises NotApplied if that fails."""
         if self.is_orphan(user):
             return Vouched(REMOVED)
@@ -127,8 +137,12 @@ class Directories:
         if vouched.entry.problem or is_new and not may_add:
             return 0
         if is_new:
-            await self._change("add", user, vouched, {
-                **vouched.template, **self._changed_fields(user, vouched), "directory": vouched.directory})
+            await self._change(
+                "add",
+                user,
+                vouched,
+                {**vouched.template, **self._changed_fields(user, vouched), "directory": vouched.directory},
+            )
         if self.owner(user) == vouched.directory and (changes := self._changed_fields(user, vouched)):
             try:
                 await self._change("set", user, vouched, changes)
@@ -180,16 +194,21 @@ class Directories:
             return self._vault.open(sealed_as(name), base64.b64decode(sealed))
         except (SealBroken, ValueError):
             self.on_result(name, Health(is_failing=True, is_down=True))
-            raise NotApplied(f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
-                             f"raftmft directory set {name} --bind-password-stdin") from None
+            raise NotApplied(
+                f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
+                f"raftmft directory set {name} --bind-password-stdin"
+            ) from None
 
     async def _ask(self, name: str, user: str, password: bytes | None, verified: VerifiedPasswords | None) -> Vouched:
         servers = self.servers(name)
         template = servers.directory.template
 
         def agrees(entry: Entry) -> bool:
-            return (bool(entry.problem) or self._state.machine.users.get(user) is None
-                    or not self._changed_fields(user, Vouched(entry, name, template)))
+            return (
+                bool(entry.problem)
+                or self._state.machine.users.get(user) is None
+                or not self._changed_fields(user, Vouched(entry, name, template))
+            )
 
         entry = await servers.entry(account_name(user), password, agrees, verified)
         if self.servers(name) is not servers:
@@ -220,5 +239,6 @@ class Directories:
             await self._arrange([Change(verb, USER, user, fields)], f"directory:{vouched.directory}")
         except Rejected as refusal:
             if refusal.code != Code.EXISTS:  # a concurrent login has created the account
-                raise NotApplied(f"the account cannot be updated from the LDAP directory {vouched.directory}: "
-                                 f"{refusal}") from None
+                raise NotApplied(
+                    f"the account cannot be updated from the LDAP directory {vouched.directory}: {refusal}"
+                ) from None

@@ -61,8 +61,9 @@ def account_name(name: str) -> str:
     return composed(name.lower())
 
 
-def entry_of(directory: Directory, name: str, dn: str, attributes: Attributes, group_dns: Iterable[str],
-             now_s: float) -> Entry:
+def entry_of(
+    directory: Directory, name: str, dn: str, attributes: Attributes, group_dns: Iterable[str], now_s: float
+) -> Entry:
     """Interprets the entry that a server returned for this account name."""
     names = {account_name(value) for value in attributes.get(directory.named_by.lower(), ())}
     if name not in names:
@@ -83,9 +84,17 @@ def entry_of(directory: Directory, name: str, dn: str, attributes: Attributes, g
     if not problem and directory.require_group and not groups:
         problem = "in no group that is mapped"
     keys, bad_keys = _keys(attributes.get(directory.key_attribute.lower(), []), now_s)
-    return Entry(dn, problem, groups, keys, bad_keys, is_revoked=problem in (DISABLED, EXPIRED, NOT_YET_VALID),
-                 expires_s=expires_s, email=_first_usable(attributes, directory.email_attribute, address_of),
-                 display_name=_first_usable(attributes, directory.display_name_attribute, display_name_of))
+    return Entry(
+        dn,
+        problem,
+        groups,
+        keys,
+        bad_keys,
+        is_revoked=problem in (DISABLED, EXPIRED, NOT_YET_VALID),
+        expires_s=expires_s,
+        email=_first_usable(attributes, directory.email_attribute, address_of),
+        display_name=_first_usable(attributes, directory.display_name_attribute, display_name_of),
+    )
 
 
 def _first_usable(attributes: Attributes, names: str, read: Callable[[str], str]) -> str:

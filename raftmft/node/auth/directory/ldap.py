@@ -36,11 +36,18 @@ POLICY_SEARCH_LIMIT_S = 1
 USABILITY_CONTROL, USABLE_TAG = "1.3.6.1.4.1.42.2.27.9.5.8", b"\x80"
 """Asks the server whether an account could bind. OpenLDAP answers only those who may compare its password."""
 USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
-GROUPS = {"ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",
-          "ad": "(member:1.2.840.113556.1.4.1941:={dn})"}
+GROUPS = {
+    "ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",
+    "ad": "(member:1.2.840.113556.1.4.1941:={dn})",
+}
 """The default filters. The OID is Active Directory's matching rule for nested groups."""
-_REFUSALS = (results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION,
-             results.RESULT_NO_SUCH_OBJECT, results.RESULT_CONSTRAINT_VIOLATION, results.RESULT_UNWILLING_TO_PERFORM)
+_REFUSALS = (
+    results.RESULT_INVALID_CREDENTIALS,
+    results.RESULT_INAPPROPRIATE_AUTHENTICATION,
+    results.RESULT_NO_SUCH_OBJECT,
+    results.RESULT_CONSTRAINT_VIOLATION,
+    results.RESULT_UNWILLING_TO_PERFORM,
+)
 """The results of a bind with a wrong name or password, or to a locked account. Any other is a server failure."""
 
 
@@ -76,11 +83,18 @@ class _Query:
 
     def open(self) -> None:
         url, limit_s = self._url, self._directory.timeout_seconds
-        server = ldap3.Server(url.hostname, url.port or PORTS[url.scheme], use_ssl=url.scheme == "ldaps",
-                              tls=self._transport, get_info=ldap3.NONE, connect_timeout=limit_s,
-                              allowed_referral_hosts=[])
-        self._ldap = ldap3.Connection(server, auto_referrals=False, read_only=True, check_names=False,
-                                      auto_escape=False)
+        server = ldap3.Server(
+            url.hostname,
+            url.port or PORTS[url.scheme],
+            use_ssl=url.scheme == "ldaps",
+            tls=self._transport,
+            get_info=ldap3.NONE,
+            connect_timeout=limit_s,
+            allowed_referral_hosts=[],
+        )
+        self._ldap = ldap3.Connection(
+            server, auto_referrals=False, read_only=True, check_names=False, auto_escape=False
+        )
         self._ldap.open(read_server_info=False)
         self._transport.take(self._ldap)
         if url.scheme == "ldap" and not self._directory.plain and not self._ldap.start_tls(read_server_info=False):
@@ -92,8 +106,10 @@ class _Query:
 
     def why(self, error: Exception) -> str:
         if self._transport.certificate_error:
-            return (f"the server's certificate is not trusted ({self._transport.certificate_error}); check the host "
-                    "name and ca_certificate")
+            return (
+                f"the server's certificate is not trusted ({self._transport.certificate_error}); check the host "
+                "name and ca_certificate"
+            )
         if time.monotonic() >= self._transport.deadline_s:
             return f"no answer within {self._directory.timeout_seconds} s"
         return clipped(str(self._ldap and self._ldap.last_error or error), 160)
@@ -101,8 +117,11 @@ class _Query:
     def about(self, secret: bytes, name: str, password: bytes | None) -> Entry:
         it = self._directory
         if it.bind_dn and not (bind := self._bind(it.bind_dn, secret)).is_accepted:
-            raise BindRefused(f"the server refused the bind as bind_dn: {bind.reason}" if bind.reason else
-                              "the server refused bind_dn or its password; see raftmft directory set --help")
+            raise BindRefused(
+                f"the server refused the bind as bind_dn: {bind.reason}"
+                if bind.reason
+                else "the server refused bind_dn or its password; see raftmft directory set --help"
+            )
         if not name:
             for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
                 self._search(base, "(objectClass=*)", [ldap3.NO_ATTRIBUTES], ldap3.BASE)
@@ -130,11 +149,16 @@ class _Query:
     def _entry(self, name: str, own_dn: str) -> tuple[Entry, Attributes]:
         it = self._directory
         about_person = f"{it.display_name_attribute},{it.email_attribute}".split(",")
-        wanted = list(filter(None, (it.named_by, it.key_attribute, *about_person, "memberOf", *STATUS_ATTRIBUTES,
-                                    *lockouts.ATTRIBUTES)))
+        wanted = list(
+            filter(
+                None,
+                (it.named_by, it.key_attribute, *about_person, "memberOf", *STATUS_ATTRIBUTES, *lockouts.ATTRIBUTES),
+            )
+        )
         which = _filled(f"(&({it.named_by}={{user}}){it.filter or USERS[it.kind]})", name)
-        found = self._search(own_dn or it.base, which, wanted, ldap3.BASE if own_dn else ldap3.SUBTREE, most=2,
-                             may_lack=bool(own_dn))
+        found = self._search(
+            own_dn or it.base, which, wanted, ldap3.BASE if own_dn else ldap3.SUBTREE, most=2, may_lack=bool(own_dn)
+        )
         if len(found) != 1:
             return SEVERAL if found else NOBODY, {}
         ((dn, attributes),) = found
@@ -157,8 +181,9 @@ class _Query:
         """Returns the named policy, or else all in the user's naming context; none unless all found can be read."""
         base, scope = (policy_dn, ldap3.BASE) if policy_dn else (self._naming_context(dn), ldap3.SUBTREE)
         try:
-            found = self._search(base, "(objectClass=pwdPolicy)", list(lockouts.POLICY_ATTRIBUTES), scope,
-                                 limit_s=POLICY_SEARCH_LIMIT_S)
+            found = self._search(
+                base, "(objectClass=pwdPolicy)", list(lockouts.POLICY_ATTRIBUTES), scope, limit_s=POLICY_SEARCH_LIMIT_S
+            )
         except NotApplied:  # a hidden or missing policy is not a failure of the server
             return []
         policies = [policy for _, attributes in found if (policy := Policy.of(attributes))]
@@ -169,13 +194,23 @@ class _Query:
             found = self._search("", "(objectClass=*)", ["namingContexts"], ldap3.BASE)
         except NotApplied:
             found = []
-        contexts = [context for _, root in found for context in root.get("namingcontexts", ())
-                    if dn.lower().endswith(f",{context.lower()}")]
+        contexts = [
+            context
+            for _, root in found
+            for context in root.get("namingcontexts", ())
+            if dn.lower().endswith(f",{context.lower()}")
+        ]
         return min(contexts, key=len, default=self._directory.base or dn)
 
     def _is_reported_usable(self, dn: str) -> bool:
-        self._ldap.search(dn, "(objectClass=*)", ldap3.BASE, ldap3.DEREF_NEVER, [ldap3.NO_ATTRIBUTES],
-                          controls=[(USABILITY_CONTROL, False, None)])
+        self._ldap.search(
+            dn,
+            "(objectClass=*)",
+            ldap3.BASE,
+            ldap3.DEREF_NEVER,
+            [ldap3.NO_ATTRIBUTES],
+            controls=[(USABILITY_CONTROL, False, None)],
+        )
         answers = [one.get("controls", {}).get(USABILITY_CONTROL) for one in self._ldap.response]
         return any(answer and (answer["value"] or b"").startswith(USABLE_TAG) for answer in answers)
 
@@ -192,19 +227,42 @@ class _Query:
         reason = reason_for(result)
         return _Bind(result["result"] == results.RESULT_SUCCESS and not reason, reason)
 
-    def _search(self, base: str, which: str, wanted: list[str], scope: str, *, most: int = 0, may_lack: bool = False,
-                limit_s: int = 0) -> list[tuple[str, Attributes]]:
+    def _search(
+        self,
+        base: str,
+        which: str,
+        wanted: list[str],
+        scope: str,
+        *,
+        most: int = 0,
+        may_lack: bool = False,
+        limit_s: int = 0,
+    ) -> list[tuple[str, Attributes]]:
         """Returns all matching entries, or `most` of them. Raises NotApplied if a server limit truncates the result."""
-        self._ldap.search(base, which, scope, ldap3.DEREF_NEVER, wanted, most,
-                          limit_s or self._directory.timeout_seconds)
+        self._ldap.search(
+            base, which, scope, ldap3.DEREF_NEVER, wanted, most, limit_s or self._directory.timeout_seconds
+        )
         found = [one for one in self._ldap.response if one["type"] == "searchResEntry"]
         code = self._ldap.result["result"]
-        if not (code == results.RESULT_SUCCESS or 0 < most <= len(found)
-                or may_lack and code == results.RESULT_NO_SUCH_OBJECT):
-            raise NotApplied(f"the server answered a search in {clipped(base, 80)} with "
-                             f"{self._ldap.result['description']}")
-        return [(one["dn"], {name.lower(): [value.decode(errors="replace") for value in values or ()]
-                             for name, values in one["raw_attributes"].items()}) for one in found]
+        if not (
+            code == results.RESULT_SUCCESS
+            or 0 < most <= len(found)
+            or may_lack
+            and code == results.RESULT_NO_SUCH_OBJECT
+        ):
+            raise NotApplied(
+                f"the server answered a search in {clipped(base, 80)} with {self._ldap.result['description']}"
+            )
+        return [
+            (
+                one["dn"],
+                {
+                    name.lower(): [value.decode(errors="replace") for value in values or ()]
+                    for name, values in one["raw_attributes"].items()
+                },
+            )
+            for one in found
+        ]
 
 
 class _Transport(ldap3.Tls):

@@ -28,7 +28,9 @@ IDLE = f"{LOCKED}: unused for longer than pwdMaxIdle"
 
 _GENERALIZED_TIME = re.compile(
     r"(?P<year>\d{4})(?P<month>\d\d)(?P<day>\d\d)(?P<hour>\d\d)(?:(?P<minute>[0-5]\d)(?P<second>[0-5]\d|60)?)?"
-    r"(?:[.,](?P<fraction>\d+))?(?:Z|(?P<sign>[+-])(?P<zone_hour>[01]\d|2[0-3])(?P<zone_minute>[0-5]\d)?)", re.ASCII)
+    r"(?:[.,](?P<fraction>\d+))?(?:Z|(?P<sign>[+-])(?P<zone_hour>[01]\d|2[0-3])(?P<zone_minute>[0-5]\d)?)",
+    re.ASCII,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +47,11 @@ class Policy:
         if not first(attributes, "pwdattribute"):  # every policy has it
             return None
         try:
-            return cls(first(attributes, "pwdlockout").upper() == "TRUE",
-                       int(first(attributes, "pwdlockoutduration") or 0), int(first(attributes, "pwdmaxidle") or 0))
+            return cls(
+                first(attributes, "pwdlockout").upper() == "TRUE",
+                int(first(attributes, "pwdlockoutduration") or 0),
+                int(first(attributes, "pwdmaxidle") or 0),
+            )
         except ValueError:
             return None
 

@@ -77,8 +77,15 @@ def _servers(texts: list[str]) -> list[str]:
 def _server(url: str) -> str:
     try:
         parts = urlsplit(url.lower())
-        if (parts.scheme not in PORTS or not re.fullmatch(r"[a-z0-9_.:-]+", parts.hostname or "") or parts.port == 0
-                or "@" in parts.netloc or parts.path.strip("/") or parts.query or parts.fragment):
+        if (
+            parts.scheme not in PORTS
+            or not re.fullmatch(r"[a-z0-9_.:-]+", parts.hostname or "")
+            or parts.port == 0
+            or "@" in parts.netloc
+            or parts.path.strip("/")
+            or parts.query
+            or parts.fragment
+        ):
             raise ValueError
     except ValueError:  # the error does not quote the URL, which may contain a password
         raise ValueError("write each as ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS") from None
@@ -139,8 +146,9 @@ def _attributes(text: str) -> str:
 
 def _bind_pattern(text: str) -> str:
     if text.count("{user}") != 1:
-        raise ValueError("it must contain {user} exactly once, like uid={user},ou=people,dc=example,dc=com or "
-                         "{user}@example.com")
+        raise ValueError(
+            "it must contain {user} exactly once, like uid={user},ou=people,dc=example,dc=com or {user}@example.com"
+        )
     return _dn(text) if "=" in text else text
 
 
@@ -178,10 +186,15 @@ _Line = Annotated[Text, Read(_line)]
 _DnText = Annotated[_Line, _unless_empty(_dn)]
 _Attribute = Annotated[_Line, _unless_empty(_attribute), ADVANCED]
 _Attributes = Annotated[_Line, _unless_empty(_attributes), ADVANCED]
-_Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_empty(_certificates),
-                          Form("file", option="--ca-file FILE", otherwise="--ca-file ''")]
-_GroupMap = Annotated[list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts))))),
-                      Form("group_map")]
+_Certificates = Annotated[
+    str,
+    Field(max_length=MAX_PEM_CHARS),
+    _unless_empty(_certificates),
+    Form("file", option="--ca-file FILE", otherwise="--ca-file ''"),
+]
+_GroupMap = Annotated[
+    list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts))))), Form("group_map")
+]
 _TEMPLATE = {"propertyNames": {"enum": [name for name in User.fields() if name not in NOT_IN_TEMPLATE]}}
 
 
@@ -190,42 +203,53 @@ class Directory:
     """The canonical fields of a directory. Constructing one checks nothing: `DirectoryModel` does that."""
 
     kind: Annotated[Literal["ldap", "ad"], Read(_line), REQUIRED] = _field(
-        "ldap", "the type of directory: ldap (the default), or ad for Active Directory")
+        "ldap", "the type of directory: ldap (the default), or ad for Active Directory"
+    )
     servers: Annotated[list[Text], values.from_texts(_servers), Form(option="--server {}"), REQUIRED] = _field(
-        list, "the servers' URLs: ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS")
+        list, "the servers' URLs: ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS"
+    )
     plain: Annotated[Flag, ADVANCED] = _field(
-        False, "connect to ldap:// servers without TLS, which sends passwords unencrypted")
+        False, "connect to ldap:// servers without TLS, which sends passwords unencrypted"
+    )
     ca_certificate: Annotated[_Certificates, ADVANCED] = _field(
-        "", "the servers' CA certificate in PEM format; default: the CAs that the host trusts")
+        "", "the servers' CA certificate in PEM format; default: the CAs that the host trusts"
+    )
     bind_dn: _Line = _field("", "the service account that searches the directory")
     bind_pattern: Annotated[_Line, _unless_empty(_bind_pattern), ADVANCED] = _field(
-        "", "the name with which a user binds, like uid={user},dc=example,dc=com")
+        "", "the name with which a user binds, like uid={user},dc=example,dc=com"
+    )
     base: _DnText = _field("", "the base DN of user searches")
     filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}",))), ADVANCED] = _field(
-        "", "an additional LDAP filter that a user's entry must match")
+        "", "an additional LDAP filter that a user's entry must match"
+    )
     name_attribute: _Attribute = _field("", "the attribute with the user name; default: uid, or sAMAccountName for ad")
     key_attribute: _Attribute = _field("sshPublicKey", "the attribute with the public keys; default: sshPublicKey")
     display_name_attribute: _Attributes = _field(
         DIRECTORY_ATTRIBUTES["display_name_attribute"],
-        "the attributes with the display name, of which the first with a value is used; default: displayName,cn")
+        "the attributes with the display name, of which the first with a value is used; default: displayName,cn",
+    )
     email_attribute: _Attributes = _field(
-        DIRECTORY_ATTRIBUTES["email_attribute"], "the attributes with the email address; default: mail")
+        DIRECTORY_ATTRIBUTES["email_attribute"], "the attributes with the email address; default: mail"
+    )
     group_base: Annotated[_DnText, ADVANCED] = _field(
-        "", "the base DN of group searches; if it is empty, the user's memberOf is read")
+        "", "the base DN of group searches; if it is empty, the user's memberOf is read"
+    )
     group_filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}", "{dn}"))), ADVANCED] = _field(
-        "", "the LDAP filter that finds a user's groups, like (member={dn})")
+        "", "the LDAP filter that finds a user's groups, like (member={dn})"
+    )
     group_map: _GroupMap = _field(
-        list, "entries of the form GROUP=DN; members of the LDAP group DN belong to the cluster's group GROUP")
+        list, "entries of the form GROUP=DN; members of the LDAP group DN belong to the cluster's group GROUP"
+    )
     require_group: Flag = _field(False, "whether only members of a mapped group may log in")
-    template: Annotated[Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,)),
-                        Form("template"), ADVANCED] = _field(
-        dict, "the fields of new accounts, like quota_bytes=10GiB")
-    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS,
-                             Form(option="--cache {}s"), ADVANCED] = _field(
-        60, "how long a node caches a response of the directory, in seconds; default: 60")
-    timeout_seconds: Annotated[int, Field(ge=1, le=20), values.READ_SECONDS,
-                               Form(option="--timeout {}s"), ADVANCED] = _field(
-        5, "how long each server may take to respond, in seconds; default: 5")
+    template: Annotated[
+        Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,)), Form("template"), ADVANCED
+    ] = _field(dict, "the fields of new accounts, like quota_bytes=10GiB")
+    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS, Form(option="--cache {}s"), ADVANCED] = (
+        _field(60, "how long a node caches a response of the directory, in seconds; default: 60")
+    )
+    timeout_seconds: Annotated[int, Field(ge=1, le=20), values.READ_SECONDS, Form(option="--timeout {}s"), ADVANCED] = (
+        _field(5, "how long each server may take to respond, in seconds; default: 5")
+    )
     note: Annotated[_Line, ADVANCED] = _field("", "a one-line comment")
 
     @property
@@ -250,15 +274,26 @@ class _Base(Resource):
     @classmethod
     def complete(cls, given: Any) -> Fields:
         """Also checks that the fields are consistent. None means a field's default, and SEALED is ignored."""
-        fields = super().complete({name: value for name, value in given.items()
-                                   if name != SEALED and (value is not None or name not in DEFAULTS)})
+        fields = super().complete(
+            {
+                name: value
+                for name, value in given.items()
+                if name != SEALED and (value is not None or name not in DEFAULTS)
+            }
+        )
         _check_together(Directory(**{name: fields[name] for name in DEFAULTS}))
         return fields
 
 
 DirectoryModel = model_of(Directory, _Base)
-DirectoryInFile = create_model("Directory", __base__=DirectoryModel, bind_password=(
-    values.Secret, Field(None, description="a reference to the password of bind_dn; omit it to keep the stored one")))
+DirectoryInFile = create_model(
+    "Directory",
+    __base__=DirectoryModel,
+    bind_password=(
+        values.Secret,
+        Field(None, description="a reference to the password of bind_dn; omit it to keep the stored one"),
+    ),
+)
 DEFAULTS = DirectoryModel.defaults()
 
 

@@ -21,10 +21,20 @@ _WARNING_TAG, _ERROR_TAG = b"\xa0", b"\x81"
 MUST_CHANGE = "password must be changed; change it in the directory"
 PASSWORD_EXPIRED = "password expired; change it in the directory"
 _POLICY_ERRORS = {0: PASSWORD_EXPIRED, 1: LOCKED, 2: MUST_CHANGE}
-_AD_CODES = {"530": "outside the account's logon hours", "531": "the account may not log on from this host",
-             "532": PASSWORD_EXPIRED, "533": DISABLED, "701": EXPIRED, "773": MUST_CHANGE, "775": LOCKED}
-_MESSAGES_OF_389 = {"exceed password retry limit": LOCKED, "account inactivated": DISABLED,
-                    "password expired": PASSWORD_EXPIRED}
+_AD_CODES = {
+    "530": "outside the account's logon hours",
+    "531": "the account may not log on from this host",
+    "532": PASSWORD_EXPIRED,
+    "533": DISABLED,
+    "701": EXPIRED,
+    "773": MUST_CHANGE,
+    "775": LOCKED,
+}
+_MESSAGES_OF_389 = {
+    "exceed password retry limit": LOCKED,
+    "account inactivated": DISABLED,
+    "password expired": PASSWORD_EXPIRED,
+}
 
 
 def reason_for(response: Mapping[str, Any]) -> str:
@@ -60,4 +70,4 @@ def _split(data: bytes) -> tuple[bytes, bytes]:
     if length & 0x80:
         start += length & 0x7F
         length = int.from_bytes(data[2:start])
-    return data[start:start + length], data[start + length:]
+    return data[start : start + length], data[start + length :]

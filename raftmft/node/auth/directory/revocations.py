@@ -30,8 +30,9 @@ async def end_revoked_sessions(directories: Directories, workers: Workers) -> No
         reasons = await revoked_among(directories, {user for _, user in sessions})
         for session, user in sessions:
             if reason := reasons.get(user):
-                log.info("ending session %d: %s", session, reason,
-                         extra=fields(reason=reason, **workers.about(session)))
+                log.info(
+                    "ending session %d: %s", session, reason, extra=fields(reason=reason, **workers.about(session))
+                )
                 await workers.kill_session(session, reason)
         note_run()
 

@@ -96,8 +96,9 @@ class Servers:
     @property
     def health(self) -> Health:
         """The results of the last request to each server."""
-        return Health(bool(self._errors), set(self._errors) == set(self.directory.servers),
-                      BindRefused in self._errors.values())
+        return Health(
+            bool(self._errors), set(self._errors) == set(self.directory.servers), BindRefused in self._errors.values()
+        )
 
     async def check(self) -> None:
         """Tests the servers whose last request failed, or all servers if there are none. This updates `health`."""
@@ -105,8 +106,13 @@ class Servers:
             with suppress(NotApplied):
                 await self.of_one(url, "", None)
 
-    async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool],
-                    verified: VerifiedPasswords | None = None) -> Entry:
+    async def entry(
+        self,
+        name: str,
+        password: bytes | None,
+        may_be_cached: Callable[[Entry], bool],
+        verified: VerifiedPasswords | None = None,
+    ) -> Entry:
         """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers.
 
         `verified` only saves computing the digest again. It does not change when the directory is asked.
@@ -120,8 +126,9 @@ class Servers:
             verified.remember(name, (self._salt, password), digest)
         return entry
 
-    async def _checked(self, name: str, password: bytes, digest: bytes,
-                       may_be_cached: Callable[[Entry], bool]) -> Entry:
+    async def _checked(
+        self, name: str, password: bytes, digest: bytes, may_be_cached: Callable[[Entry], bool]
+    ) -> Entry:
         key, now_s = digest.hex(), trio.current_time()
         if (wrong := self._wrong.get(key)) is not None:
             if now_s < wrong.ask_at_s:
@@ -138,8 +145,9 @@ class Servers:
             self._wrong.put(key, _Wrong(refusal, now_s, now_s), now_s + WRONG_KEPT_S)
         return entry
 
-    async def _entry(self, name: str, password: bytes | None, digest: bytes,
-                     may_be_cached: Callable[[Entry], bool]) -> Entry:
+    async def _entry(
+        self, name: str, password: bytes | None, digest: bytes, may_be_cached: Callable[[Entry], bool]
+    ) -> Entry:
         if digest and not compare_digest(digest, self._digests.get(name) or b""):
             self._digests.drop(name)
         elif (cached := self._entries.get(name)) is not None and _is_current(cached) and may_be_cached(cached):
@@ -170,8 +178,16 @@ class Servers:
 
     async def _query(self, url: str, name: str, password: bytes | None) -> Entry:
         with trio.move_on_after(self.directory.timeout_seconds + THREAD_GRACE_S):
-            return await trio.to_thread.run_sync(self._ask, self.directory, url, self._secret, name, password,
-                                                 limiter=self._threads, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(
+                self._ask,
+                self.directory,
+                url,
+                self._secret,
+                name,
+                password,
+                limiter=self._threads,
+                abandon_on_cancel=True,
+            )
         raise NotApplied(f"no answer within {self.directory.timeout_seconds} s")
 
     @property
@@ -214,8 +230,15 @@ class Servers:
 
     def _digest(self, name: str, password: bytes) -> bytes:
         """Hashes a password at the same cost as that of a local user."""
-        return hash_secret_raw(password, self._salt + name.encode(), time_cost=2, memory_cost=19 * 1024, parallelism=1,
-                               hash_len=32, type=Type.ID)
+        return hash_secret_raw(
+            password,
+            self._salt + name.encode(),
+            time_cost=2,
+            memory_cost=19 * 1024,
+            parallelism=1,
+            hash_len=32,
+            type=Type.ID,
+        )
 
 
 def _is_current(entry: Entry) -> bool:

@@ -18,8 +18,14 @@ MAX_TEXT, MAX_TEXTS = 4096, 1024
 MAX_WHOLE = (1 << 62) - 1
 MAX_SHOWN_CHARS = 64
 _KINDS: dict[Any, str] = {bool: "flag", int: "whole", str: "text", list: "texts", Literal: "text"}
-_ASKED = {"text": "text", "flag": "true or false", "texts": "a list of texts", "list": "a list", "object": "an object",
-          "objects": "a list of objects"}
+_ASKED = {
+    "text": "text",
+    "flag": "true or false",
+    "texts": "a list of texts",
+    "list": "a list",
+    "object": "an object",
+    "objects": "a list of objects",
+}
 
 
 class Shape(NamedTuple):
@@ -38,10 +44,19 @@ class Shape(NamedTuple):
         if origin is list:
             each = cls.of(FieldInfo.from_annotation(arguments[0]))
             return cls("texts", most=each.most) if each.kind == "text" else cls("list")
-        bounds = {name: getattr(one, name) for one in field.metadata for name in ("ge", "le", "max_length")
-                  if hasattr(one, name)}
-        return cls(_KINDS.get(origin, "object"), bounds.get("ge", 0), bounds.get("le", MAX_WHOLE),
-                   bounds.get("max_length", MAX_TEXT), arguments if origin is Literal else ())
+        bounds = {
+            name: getattr(one, name)
+            for one in field.metadata
+            for name in ("ge", "le", "max_length")
+            if hasattr(one, name)
+        }
+        return cls(
+            _KINDS.get(origin, "object"),
+            bounds.get("ge", 0),
+            bounds.get("le", MAX_WHOLE),
+            bounds.get("max_length", MAX_TEXT),
+            arguments if origin is Literal else (),
+        )
 
     def asked(self, between: str = " to ") -> str:
         """Completes the sentence "It must be ..."."""
@@ -71,8 +86,11 @@ class Resource(BaseModel):
     @classmethod
     def defaults(cls) -> Fields:
         """Returns the default of each optional field."""
-        return {name: field.get_default(call_default_factory=True) for name, field in cls.fields().items()
-                if not field.is_required()}
+        return {
+            name: field.get_default(call_default_factory=True)
+            for name, field in cls.fields().items()
+            if not field.is_required()
+        }
 
     @classmethod
     def read(cls, given: Mapping[str, Any]) -> Fields:
@@ -90,8 +108,11 @@ class Resource(BaseModel):
 
     def canonical(self) -> Fields:
         """Returns the fields that were given, as plain values."""
-        return {field.alias or name: _plain(getattr(self, name)) for name, field in type(self).model_fields.items()
-                if name in self.model_fields_set}
+        return {
+            field.alias or name: _plain(getattr(self, name))
+            for name, field in type(self).model_fields.items()
+            if name in self.model_fields_set
+        }
 
 
 def model_of(value_class: Any, base: type[Resource] = Resource) -> type[Resource]:
@@ -105,8 +126,11 @@ def model_of(value_class: Any, base: type[Resource] = Resource) -> type[Resource
         arguments, annotation = dict(field.metadata), hints[field.name]
         if "read" in arguments:
             annotation = Annotated[annotation, BeforeValidator(arguments.pop("read"))]
-        arguments |= {name: value for name in ("default", "default_factory")
-                      if (value := getattr(field, name)) is not dataclasses.MISSING}
+        arguments |= {
+            name: value
+            for name in ("default", "default_factory")
+            if (value := getattr(field, name)) is not dataclasses.MISSING
+        }
         fields[field.name] = annotation, Field(**arguments)
     return create_model(value_class.__name__, __base__=base, **fields)
 
@@ -124,8 +148,9 @@ def _plain(value: Any) -> Any:
 
 def _line(model: type[Resource], error: ValidationError) -> str:
     # A misspelt name also causes a missing field, so it is reported first.
-    problem = min(error.errors(include_url=False),
-                  key=lambda one: {"extra_forbidden": 0, "missing": 2}.get(one["type"], 1))
+    problem = min(
+        error.errors(include_url=False), key=lambda one: {"extra_forbidden": 0, "missing": 2}.get(one["type"], 1)
+    )
     names = [part for part in problem["loc"] if isinstance(part, str)]
     kind, context = problem["type"], problem.get("ctx", {})
     if kind == "value_error":

@@ -99,8 +99,10 @@ def patterns_of(text: str) -> str:
     """Reads a list of file name patterns."""
     patterns = [re.sub(r"^!\s+", "!", part.strip()) for part in re.split("[,;]", text) if part.strip()]
     if not patterns or "/" in text:
-        raise ValueError("give patterns of names without a slash, like *.csv,!tmp*"
-                         + "; rules, expectations and jobs select a directory with --path" * ("/" in text))
+        raise ValueError(
+            "give patterns of names without a slash, like *.csv,!tmp*"
+            + "; rules, expectations and jobs select a directory with --path" * ("/" in text)
+        )
     return ",".join(patterns)
 
 
@@ -122,8 +124,10 @@ def protocols_of(text: str, known: tuple[str, ...] = ALLOWABLE_PROTOCOLS) -> str
     try:
         return ",".join(parse_protocols(",".join(re.findall(r"[^\s,;]+", text.lower())), known))
     except ValueError:
-        raise ValueError(f"give a list of {', '.join(known[:-1])} and {known[-1]}, or {ALL}, or default to remove the "
-                         f"setting; not '{clipped(text, 64)}'") from None
+        raise ValueError(
+            f"give a list of {', '.join(known[:-1])} and {known[-1]}, or {ALL}, or default to remove the "
+            f"setting; not '{clipped(text, 64)}'"
+        ) from None
 
 
 def links_of(text: str) -> str:

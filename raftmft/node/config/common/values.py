@@ -39,6 +39,7 @@ class Read:
 
 def from_text(read: Callable[[str], Any], *also: dict[str, Any]) -> Read:
     """Reads text, or a list of texts as if joined by commas. Other values are left for the type check."""
+
     def convert(value: Any) -> Any:
         texts = _texts(value)
         return value if texts is None else read(",".join(texts).strip())
@@ -48,6 +49,7 @@ def from_text(read: Callable[[str], Any], *also: dict[str, Any]) -> Read:
 
 def from_texts(read: Callable[[list[str]], Any]) -> Read:
     """Reads a list of texts, or one text as a list. Other values are left for the type check."""
+
     def convert(value: Any) -> Any:
         texts = _texts(value)
         return value if texts is None else read(texts)
@@ -74,9 +76,15 @@ def _texts(value: Any) -> list[str] | None:
 
 
 REFERENCE: dict[str, Any] = {
-    "type": "object", "minProperties": 1, "maxProperties": 1, "additionalProperties": False,
-    "properties": {FILE: STRING | {"description": "the path of a file that contains the secret, relative to this file"},
-                   ENV: STRING | {"description": "the name of an environment variable that contains the secret"}}}
+    "type": "object",
+    "minProperties": 1,
+    "maxProperties": 1,
+    "additionalProperties": False,
+    "properties": {
+        FILE: STRING | {"description": "the path of a file that contains the secret, relative to this file"},
+        ENV: STRING | {"description": "the name of an environment variable that contains the secret"},
+    },
+}
 _FLAG_WORDS = [spelt for word in spelling.FLAGS for spelt in dict.fromkeys((word, word.title(), word.upper()))]
 FLAG_WORDS: dict[str, Any] = {"enum": [*_FLAG_WORDS, 0, 1]}
 READ_WHOLE = from_text(spelling.whole_of)

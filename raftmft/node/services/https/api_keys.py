@@ -27,8 +27,9 @@ from raftmft.wire.worker.routing import handles
 SECRET_BYTES = 32
 
 
-async def create_api_key(epoch: Epoch, name: str, expires_ms: int | None,
-                         command: Callable[[str, str, int], Command]) -> NewApiKey:
+async def create_api_key(
+    epoch: Epoch, name: str, expires_ms: int | None, command: Callable[[str, str, int], Command]
+) -> NewApiKey:
     """Generates a secret, and commits `command(name, its hash, expiry)`. Raises Rejected."""
     secret = secrets.token_urlsafe(SECRET_BYTES)
     expiry_ms = 0 if expires_ms is None else max(1, expires_ms)  # 0 would mean that it never expires
@@ -71,8 +72,9 @@ class ApiKeyService:
     @handles
     async def _create(self, worker: Worker, request: CreateApiKey) -> NewApiKey:
         session = own_session(worker, request.session)
-        return await create_api_key(self._epoch, request.name, request.expires_ms,
-                                    lambda *key: OwnApiKeyAdd(session, *key))
+        return await create_api_key(
+            self._epoch, request.name, request.expires_ms, lambda *key: OwnApiKeyAdd(session, *key)
+        )
 
     @handles
     async def _revoke(self, worker: Worker, request: RevokeApiKey) -> None:

@@ -47,8 +47,9 @@ class Challenges:
 
         async def ask(member: str) -> None:
             with suppress(RaftmftError, *NONSENSE):  # it has failed, or runs an older version
-                age_s, had_content = await self._links.request(member, OPERATION, {"key": request.key},
-                                                               timeout_s=ASK_LIMIT_S)
+                age_s, had_content = await self._links.request(
+                    member, OPERATION, {"key": request.key}, timeout_s=ASK_LIMIT_S
+                )
                 answers.append((float(age_s), bool(had_content)))
 
         async with trio.open_nursery() as nursery:

@@ -46,8 +46,10 @@ from raftmft.wire.worker.routing import handles
 
 MAX_VALID_S, MAX_DIRECTORY_VALID_S = 3600.0, 300.0
 """How long a session accepts requests before its credential is verified again: in general, and for an LDAP user."""
-PASSWORD_REFUSED = ("the user name or password is wrong, or the user may not log in here; "
-                    "a user with a second factor must use an API key")
+PASSWORD_REFUSED = (
+    "the user name or password is wrong, or the user may not log in here; "
+    "a user with a second factor must use an API key"
+)
 CHANGE_PASSWORD = "the password must be changed first; sign in to the web client to choose a new one"
 LINK_REFUSED = "this link cannot be used at the moment"
 
@@ -207,9 +209,17 @@ class HttpsLogins:
         user, address = verified.user, request.address
         as_visitor = partial(VisitorLogin, visitor=verified.visitor, email=verified.email, name=verified.name)
         login = as_visitor if verified.visitor else ProtocolLogin
-        command = login(self._member, self._epoch.number, user, address, verified.method, credential,
-                        client=clipped(request.client, MAX_CLIENT_CHARS), protocol=_protocol_of(request),
-                        source=verified.source)
+        command = login(
+            self._member,
+            self._epoch.number,
+            user,
+            address,
+            verified.method,
+            credential,
+            client=clipped(request.client, MAX_CLIENT_CHARS),
+            protocol=_protocol_of(request),
+            source=verified.source,
+        )
         return await self._logins.protocol_login(command)
 
     def _refused(self, user: str, request: LogInByCredential, reason: str) -> None:

@@ -21,12 +21,24 @@ from raftmft.wire.worker.https_logins import API_KEY
 class HttpsServices:
     """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth,
-                 outages: Outages, links: PeerLinks) -> None:
+    def __init__(
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        member: str,
+        logins: Logins,
+        bandwidth: Bandwidth,
+        outages: Outages,
+        links: PeerLinks,
+    ) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
-        self.handlers: list[object] = [self.logins, BrandingService(state), Challenges(links),
-                                       HttpsClients(ReplicatedPolicy(state), logins, outages),
-                                       Searches(state.machine.search, epoch)]
+        self.handlers: list[object] = [
+            self.logins,
+            BrandingService(state),
+            Challenges(links),
+            HttpsClients(ReplicatedPolicy(state), logins, outages),
+            Searches(state.machine.search, epoch),
+        ]
         api_keys = ApiKeyService(state, epoch, logins)
         self.logins.verifiers[API_KEY] = api_keys.verify
         self.handlers.append(api_keys)

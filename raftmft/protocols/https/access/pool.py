@@ -147,13 +147,15 @@ class SessionPool:
 
     async def _is_confirmed(self, session: PooledSession) -> bool:
         return time.monotonic() < session.valid_until_s and await self._host.ask(
-            ConfirmLogin(session.login.session, session.login.credential))
+            ConfirmLogin(session.login.session, session.login.credential)
+        )
 
     async def _log_in(self, key: bytes, credential: Credential, client: Client) -> PooledSession:
         try:
             self._check_capacity()
-            login = await self._host.ask(LogInByCredential(
-                credential.kind, credential.user, credential.secret, client.address, client.software))
+            login = await self._host.ask(
+                LogInByCredential(credential.kind, credential.user, credential.secret, client.address, client.software)
+            )
         finally:
             del self._logins[key]
         if len(self._sessions) >= MAX_SESSIONS and (idle := self._oldest_idle()) is not None:

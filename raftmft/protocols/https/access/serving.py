@@ -38,8 +38,9 @@ class Access:
         ticket = request.cookie(SIGN_IN_COOKIE)
         return Credential(SIGN_IN, "", ticket) if ticket and ticket.isascii() else None
 
-    async def serve(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
-                    credential: Credential | None = None) -> _Result:
+    async def serve(
+        self, request: Request, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential | None = None
+    ) -> _Result:
         """Returns `await work(files)`, where `files` belongs to this request alone and is closed afterwards.
 
         `credential` replaces the one that the request presents, and the caller is then responsible for CSRF checks.
@@ -64,8 +65,9 @@ class Access:
             raise HttpError(403, "requests from other web sites are refused", "permission")
         return credential
 
-    async def _serve_once(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
-                          credential: Credential) -> _Result:
+    async def _serve_once(
+        self, request: Request, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential
+    ) -> _Result:
         session, files = await self._begin(request, credential)
         request.is_authenticated = True
         request.on_abort(files.connection_lost)
@@ -89,13 +91,14 @@ class Access:
 def _is_cross_site(request: Request) -> bool:
     """Returns whether a page of another origin has caused a request. Programs send neither of these headers."""
     headers = request.headers
-    return (headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
-            or headers.get("origin", request.origin) != request.origin)
+    return (
+        headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
+        or headers.get("origin", request.origin) != request.origin
+    )
 
 
 def _challenge(request: Request, kind: str) -> dict[str, str]:
-    """Returns the header of a 401. The web client gets no Basic challenge, which would open the browser's own dialog.
-    """
+    """Returns the header of a 401. The web client gets no Basic challenge, which would open the browser's own dialog."""
     is_web_client = CLIENT_HEADER in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
     if is_web_client or kind not in (PASSWORD, API_KEY):
         return {"www-authenticate": 'Bearer realm="raftmft"'}

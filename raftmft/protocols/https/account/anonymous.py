@@ -32,8 +32,9 @@ class AnonymousRequests:
             async with turn(self._queue, request.client.address):
                 return await ask(self._site, question)
         except RaftmftError:  # its text may name a directory or its servers
-            raise HttpError(503, "signing in is not possible at the moment; try again later", "unavailable",
-                            RETRY_AFTER) from None
+            raise HttpError(
+                503, "signing in is not possible at the moment; try again later", "unavailable", RETRY_AFTER
+            ) from None
 
 
 def check_lengths(*fields: str | None) -> None:

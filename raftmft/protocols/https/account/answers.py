@@ -16,11 +16,20 @@ from raftmft.wire.worker.message import Request
 
 OIDC_COOKIE = "__Host-raftmft-user-oidc"
 _ERRORS: dict[str, tuple[int, str]] = {
-    UNAUTHENTICATED: (401, UNAUTHENTICATED), UNAVAILABLE: (503, UNAVAILABLE), MUST_CHANGE: (403, MUST_CHANGE),
-    WRONG_PASSWORD: (403, WRONG_PASSWORD), WRONG_CODE: (403, WRONG_CODE), MUST_ENROLL: (403, MUST_ENROLL),
-    Code.STALE_CREDENTIAL: (403, "confirmation_required"), Code.PERMISSION: (403, "permission"),
-    Code.INVALID: (400, "invalid"), Code.NOT_FOUND: (404, "not_found"), Code.EXISTS: (409, "exists"),
-    Code.CONFLICT: (409, "conflict"), Code.LIMIT: (429, "limit")}
+    UNAUTHENTICATED: (401, UNAUTHENTICATED),
+    UNAVAILABLE: (503, UNAVAILABLE),
+    MUST_CHANGE: (403, MUST_CHANGE),
+    WRONG_PASSWORD: (403, WRONG_PASSWORD),
+    WRONG_CODE: (403, WRONG_CODE),
+    MUST_ENROLL: (403, MUST_ENROLL),
+    Code.STALE_CREDENTIAL: (403, "confirmation_required"),
+    Code.PERMISSION: (403, "permission"),
+    Code.INVALID: (400, "invalid"),
+    Code.NOT_FOUND: (404, "not_found"),
+    Code.EXISTS: (409, "exists"),
+    Code.CONFLICT: (409, "conflict"),
+    Code.LIMIT: (429, "limit"),
+}
 _HEADERS = {401: {"www-authenticate": 'Bearer realm="raftmft"'}, 429: RETRY_AFTER, 503: RETRY_AFTER}
 
 

@@ -55,9 +55,12 @@ class PasswordLinks:
 
     def routes(self) -> list[Route]:
         """Returns the routes."""
-        return [Route("POST", "/api/password-reset", self._request_reset),
-                Route("PUT", "/api/invitation", self._accept),
-                Route("POST", "/api/password-link", self._show), Route("PUT", "/api/password-link", self._redeem)]
+        return [
+            Route("POST", "/api/password-reset", self._request_reset),
+            Route("PUT", "/api/invitation", self._accept),
+            Route("POST", "/api/password-link", self._show),
+            Route("PUT", "/api/password-link", self._redeem),
+        ]
 
     async def _request_reset(self, request: Request) -> Response:
         request.check_same_origin()
@@ -76,10 +79,13 @@ class PasswordLinks:
         request.check_same_origin()
         body = await request.json(RedeemBody)
         check_lengths(body.token, body.new_password, body.code)
-        chosen = await self._ask(request, m.RedeemPasswordLink(body.token, request.client.address, body.new_password,
-                                                               body.code or ""))
-        return json_response({"is_signed_in": bool(chosen.cookie), "access": chosen.access},
-                             headers={"set-cookie": sign_in_cookie(chosen.cookie)} if chosen.cookie else {})
+        chosen = await self._ask(
+            request, m.RedeemPasswordLink(body.token, request.client.address, body.new_password, body.code or "")
+        )
+        return json_response(
+            {"is_signed_in": bool(chosen.cookie), "access": chosen.access},
+            headers={"set-cookie": sign_in_cookie(chosen.cookie)} if chosen.cookie else {},
+        )
 
     async def _accept(self, request: Request) -> Response:
         request.check_same_origin()

@@ -28,12 +28,32 @@ from raftmft.protocols.https.http.routing import Route
 from raftmft.wire.worker import accounts as m
 
 _PASSWORD, _KEYS, _FACTOR = "/api/account/password", "/api/account/ssh-keys", "/api/account/second-factor"
-_ME = object_of(user=TEXT, display_name=TEXT, email=TEXT, method=TEXT, has_password=BOOLEAN, has_second_factor=BOOLEAN,
-                is_second_factor_required=BOOLEAN, has_self_service=BOOLEAN, can_change_password=BOOLEAN,
-                can_change_keys=BOOLEAN, has_trash=BOOLEAN, recovery_codes=nullable(INTEGER), links=array_of(TEXT),
-                password_requirements=TEXT, start_directory=TEXT)
-_KEY = object_of(fingerprint=TEXT, key=TEXT, expires=nullable(TIME), type=TEXT, bits=INTEGER, comment=TEXT,
-                 **{"from": array_of(TEXT)})
+_ME = object_of(
+    user=TEXT,
+    display_name=TEXT,
+    email=TEXT,
+    method=TEXT,
+    has_password=BOOLEAN,
+    has_second_factor=BOOLEAN,
+    is_second_factor_required=BOOLEAN,
+    has_self_service=BOOLEAN,
+    can_change_password=BOOLEAN,
+    can_change_keys=BOOLEAN,
+    has_trash=BOOLEAN,
+    recovery_codes=nullable(INTEGER),
+    links=array_of(TEXT),
+    password_requirements=TEXT,
+    start_directory=TEXT,
+)
+_KEY = object_of(
+    fingerprint=TEXT,
+    key=TEXT,
+    expires=nullable(TIME),
+    type=TEXT,
+    bits=INTEGER,
+    comment=TEXT,
+    **{"from": array_of(TEXT)},
+)
 _described = partial(operation, tags=["account"])
 _Handler = Callable[[Request, int], Awaitable[Response]]
 """Takes the request and the id of its session."""
@@ -79,23 +99,52 @@ class SelfService:
         """Returns the routes. Those that need a person with a browser are omitted from OpenAPI."""
         route, changed = self._route, "The account was changed at the same time."
         return [
-            route("GET", "/api/me", self._me, _described(
-                "Show the authenticated user", {200: answer("The user.", _ME)})),
-            route("PUT", _PASSWORD, self._change_password, _described(
-                "Change the user's password", {204: "The password is changed.", 409: changed}, body=NewPassword)),
-            route("GET", _KEYS, self._list_keys, _described(
-                "List the user's SSH keys", {200: answer("The keys.", object_of(keys=array_of(_KEY)))})),
-            route("POST", _KEYS, self._add_key, _described(
-                "Add an SSH public key", {201: answer("The key is added.", object_of(fingerprint=TEXT)),
-                                          409: "The user has this key already."}, body=NewKey)),
-            route("DELETE", _KEYS, self._remove_key, _described(
-                "Remove an SSH key", {204: "The key is removed."},
-                parameters=[parameter("fingerprint", "query", "The key's fingerprint.", is_required=True)])),
+            route(
+                "GET", "/api/me", self._me, _described("Show the authenticated user", {200: answer("The user.", _ME)})
+            ),
+            route(
+                "PUT",
+                _PASSWORD,
+                self._change_password,
+                _described(
+                    "Change the user's password", {204: "The password is changed.", 409: changed}, body=NewPassword
+                ),
+            ),
+            route(
+                "GET",
+                _KEYS,
+                self._list_keys,
+                _described("List the user's SSH keys", {200: answer("The keys.", object_of(keys=array_of(_KEY)))}),
+            ),
+            route(
+                "POST",
+                _KEYS,
+                self._add_key,
+                _described(
+                    "Add an SSH public key",
+                    {
+                        201: answer("The key is added.", object_of(fingerprint=TEXT)),
+                        409: "The user has this key already.",
+                    },
+                    body=NewKey,
+                ),
+            ),
+            route(
+                "DELETE",
+                _KEYS,
+                self._remove_key,
+                _described(
+                    "Remove an SSH key",
+                    {204: "The key is removed."},
+                    parameters=[parameter("fingerprint", "query", "The key's fingerprint.", is_required=True)],
+                ),
+            ),
             route("POST", "/api/account/confirm", self._confirm),
             route("POST", _FACTOR, self._offer_seed),
             route("PUT", _FACTOR, self._set_second_factor),
             route("DELETE", _FACTOR, self._remove_second_factor),
-            route("POST", "/api/account/recovery-codes", self._create_recovery_codes)]
+            route("POST", "/api/account/recovery-codes", self._create_recovery_codes),
+        ]
 
     def _route(self, method: str, pattern: str, handler: _Handler, described: Json | None = None) -> Route:
         async def serve(request: Request) -> Response:

@@ -51,10 +51,15 @@ class SignIn:
 
     def routes(self) -> list[Route]:
         """Returns the routes."""
-        return [Route("GET", "/api/sign-in", self._methods), Route("POST", "/api/sign-in", self._sign_in),
-                Route("POST", "/api/sign-out", self._sign_out), Route("POST", "/api/oidc", self._begin_oidc),
-                Route("GET", m.OIDC_CALLBACK, self._callback), Route("POST", "/api/oidc/code", self._enter_code),
-                Route("POST", "/api/oidc/second-factor", self._offer_oidc_seed)]
+        return [
+            Route("GET", "/api/sign-in", self._methods),
+            Route("POST", "/api/sign-in", self._sign_in),
+            Route("POST", "/api/sign-out", self._sign_out),
+            Route("POST", "/api/oidc", self._begin_oidc),
+            Route("GET", m.OIDC_CALLBACK, self._callback),
+            Route("POST", "/api/oidc/code", self._enter_code),
+            Route("POST", "/api/oidc/second-factor", self._offer_oidc_seed),
+        ]
 
     async def _methods(self, request: Request) -> Response:
         return json_response({"oidc": await self._ask(request, m.HasProvider(request.client.address))})
@@ -63,8 +68,13 @@ class SignIn:
         request.check_same_origin()
         body = await request.json(SignInBody)
         check_lengths(*asdict(body).values())
-        sign_in = m.SignInByPassword(composed(body.user.strip()), request.client.address, body.password,
-                                     body.code or "", body.new_password or None)
+        sign_in = m.SignInByPassword(
+            composed(body.user.strip()),
+            request.client.address,
+            body.password,
+            body.code or "",
+            body.new_password or None,
+        )
         if body.secret:
             enrolled = await self._ask(request, m.EnrollByPassword(sign_in, body.secret))
             return _enrolled(enrolled, [sign_in_cookie(enrolled.cookie)])

@@ -39,10 +39,14 @@ PLACES, PLACES_OF_ADDRESS, MAX_WAIT_S = 48, 16, 300.0
 MDN_PLACES, MDN_PLACES_OF_ADDRESS = 8, 4
 
 UNKNOWN = "this server accepts no messages with this AS2-From and AS2-To from your address; check both IDs"
-UNVERIFIED = ("the message could not be decrypted and verified; check both certificates, the algorithms and the size, "
-              "or ask the server's administrator, who can see the reason")
-NO_MDN_URL = ("an asynchronous MDN was requested, but the partner has no MDN URL here; the sender must request a "
-              "synchronous MDN, or the server's administrator must set --mdn-url")
+UNVERIFIED = (
+    "the message could not be decrypted and verified; check both certificates, the algorithms and the size, "
+    "or ask the server's administrator, who can see the reason"
+)
+NO_MDN_URL = (
+    "an asynchronous MDN was requested, but the partner has no MDN URL here; the sender must request a "
+    "synchronous MDN, or the server's administrator must set --mdn-url"
+)
 
 
 class Receiver:
@@ -176,11 +180,21 @@ class _Exchange(Pooled):
 
         has_signed_body = result.signed is not None and not result.signed.body_is_payload
         try:
-            mdn = await self._receiver.store.store(self._request, VerifiedMessage(
-                partner=agreement.partner, user=agreement.user, directory=agreement.directory, headers=headers,
-                result=result, own_certificate=agreement.our_certificates[self._signer], payload=unpacker.payload,
-                signed_body=unpacker.signed_body if has_signed_body else None, build_mdn=confirm,
-                is_async=_is_async(headers)))
+            mdn = await self._receiver.store.store(
+                self._request,
+                VerifiedMessage(
+                    partner=agreement.partner,
+                    user=agreement.user,
+                    directory=agreement.directory,
+                    headers=headers,
+                    result=result,
+                    own_certificate=agreement.our_certificates[self._signer],
+                    payload=unpacker.payload,
+                    signed_body=unpacker.signed_body if has_signed_body else None,
+                    build_mdn=confirm,
+                    is_async=_is_async(headers),
+                ),
+            )
         except As2Error as refusal:
             return await self._refuse(headers, refusal, is_verified=True)
         return Response(200) if mdn is None or _is_async(headers) else _response_with(mdn)
@@ -205,8 +219,13 @@ class _Exchange(Pooled):
         return next((at for at, pair in enumerate(keys_of(self._agreement)) if pair.certificate == recipient), 0)
 
     async def _sign(self, headers: MessageHeaders, **content: str) -> RawMdn:
-        build = partial(build_mdn, headers, keys_of(self._agreement)[self._signer],
-                        legacy_algorithms=self._agreement.legacy_algorithms, **content)
+        build = partial(
+            build_mdn,
+            headers,
+            keys_of(self._agreement)[self._signer],
+            legacy_algorithms=self._agreement.legacy_algorithms,
+            **content,
+        )
         return await self._receiver.threads.run(self.client.address, build)
 
     async def _report(self, reason: str) -> None:
@@ -233,8 +252,13 @@ def _refuse_stranger(request: Request) -> Response:
 
 def _trust_of(agreement: Agreement) -> set[object]:
     """Returns everything on which the acceptance of a message can rely."""
-    terms = (agreement.partner, agreement.user, agreement.allow_unsigned, agreement.allow_unencrypted,
-             agreement.legacy_algorithms)
+    terms = (
+        agreement.partner,
+        agreement.user,
+        agreement.allow_unsigned,
+        agreement.allow_unencrypted,
+        agreement.legacy_algorithms,
+    )
     return {terms, *agreement.their_certificates}
 
 

@@ -48,7 +48,7 @@ class Spool:
             if self.size - self._file_bytes == MEMORY_BYTES:
                 self._write_block()
             filled = self.size - self._file_bytes
-            count = self._encryptor.update_into(rest[:MEMORY_BYTES - filled], self._last_block[filled:])
+            count = self._encryptor.update_into(rest[: MEMORY_BYTES - filled], self._last_block[filled:])
             self.size += count
             rest = rest[count:]
 
@@ -67,11 +67,11 @@ class Spool:
         if self._file is not None:
             fd, encrypted, plain = self._file.fileno(), _aligned_buffer(PIECE_BYTES), _aligned_buffer(PIECE_BYTES)
             for offset in range(0, self._file_bytes, PIECE_BYTES):
-                piece = encrypted[:min(PIECE_BYTES, self._file_bytes - offset)]
+                piece = encrypted[: min(PIECE_BYTES, self._file_bytes - offset)]
                 if await asyncio.to_thread(os.preadv, fd, [piece], offset) != len(piece):
                     raise OSError(errno.EIO, "the spool file is incomplete")
-                yield plain[:decryptor.update_into(piece, plain)]
-        yield memoryview(decryptor.update(self._last_block[:self.size - self._file_bytes]))
+                yield plain[: decryptor.update_into(piece, plain)]
+        yield memoryview(decryptor.update(self._last_block[: self.size - self._file_bytes]))
 
     def close(self) -> None:
         """Discards the content."""

@@ -103,8 +103,19 @@ class MessageStore:
 
 def _arrival_of(message: VerifiedMessage) -> Arrival:
     headers, result, signed = message.headers, message.result, message.result.signed
-    proof = None if signed is None else Proof(
-        signed.head, signed.certificate.public_bytes(Encoding.DER), signed.signature, signed.canonical)
+    proof = (
+        None
+        if signed is None
+        else Proof(signed.head, signed.certificate.public_bytes(Encoding.DER), signed.signature, signed.canonical)
+    )
     protections = (signed.algorithm if signed else "", result.encryption, "compressed" if result.compressed else "")
-    return Arrival(headers.as2_to, headers.as2_from, message_key(headers.message_id), result.mic, result.name,
-                   ", ".join(filter(None, protections)), proof, message.is_async)
+    return Arrival(
+        headers.as2_to,
+        headers.as2_from,
+        message_key(headers.message_id),
+        result.mic,
+        result.name,
+        ", ".join(filter(None, protections)),
+        proof,
+        message.is_async,
+    )

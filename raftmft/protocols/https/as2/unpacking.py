@@ -64,8 +64,9 @@ class Unpacker:
         assert sender.agreement is not None
         self._agreement = agreement = sender.agreement
         self._host, self._threads, self._sender, self._address = host, threads, sender, request.client.address
-        policy = Policy(agreement.max_size, agreement.allow_unsigned, agreement.allow_unencrypted,
-                        agreement.legacy_algorithms)
+        policy = Policy(
+            agreement.max_size, agreement.allow_unsigned, agreement.allow_unencrypted, agreement.legacy_algorithms
+        )
         certificates = [x509.load_der_x509_certificate(der) for der in agreement.their_certificates]
         self._expired = {x509.load_der_x509_certificate(der): notice for der, notice in agreement.expired}
         self.reader = MessageReader(request.headers, keys_of(agreement), [*certificates, *self._expired], policy)
@@ -128,5 +129,12 @@ class Unpacker:
 
     async def _reserve(self, size_bytes: int) -> None:
         self._reserved_bytes = size_bytes
-        await self._host.ask(ReserveSpool(self._number, size_bytes, self._agreement.partner, self._agreement.max_size,
-                                          self._sender.is_known_address))
+        await self._host.ask(
+            ReserveSpool(
+                self._number,
+                size_bytes,
+                self._agreement.partner,
+                self._agreement.max_size,
+                self._sender.is_known_address,
+            )
+        )

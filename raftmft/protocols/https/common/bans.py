@@ -30,5 +30,10 @@ async def explained(host: Host, request: Request, error: HttpError) -> Response:
         page = await pages.page(request)
         return Response(403, page.body, {**page.headers, **headers})
     wait = counted(minutes, "minute") if minutes <= 120 else counted(math.ceil(minutes / 60), "hour")
-    raise HttpError(403, f"{BANNED} after too many failed logins; try again in {wait}, or ask an administrator to lift "
-                         f"the ban of {parse_host(request.client.address)}", "login_refused", headers)
+    raise HttpError(
+        403,
+        f"{BANNED} after too many failed logins; try again in {wait}, or ask an administrator to lift "
+        f"the ban of {parse_host(request.client.address)}",
+        "login_refused",
+        headers,
+    )

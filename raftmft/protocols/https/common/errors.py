@@ -10,12 +10,30 @@ from raftmft.files.failures import LOST, message_of, reason_of
 from raftmft.protocols.https.http.messages import HttpError
 
 RETRY_AFTER = {"retry-after": "2"}
-_STATUSES = {"not found": 404, "exists": 409, "name not allowed": 403, "permission": 403, "retention": 403,
-             "quota": 507, "no space": 507, "too large": 413, "limit": 429, "scan result": 422, "conflict": 409,
-             "unavailable": 503, LOST: 503, "invalid": 400, "error": 500}
+_STATUSES = {
+    "not found": 404,
+    "exists": 409,
+    "name not allowed": 403,
+    "permission": 403,
+    "retention": 403,
+    "quota": 507,
+    "no space": 507,
+    "too large": 413,
+    "limit": 429,
+    "scan result": 422,
+    "conflict": 409,
+    "unavailable": 503,
+    LOST: 503,
+    "invalid": 400,
+    "error": 500,
+}
 """By the reason that the audit log also records (core/audit/kinds.py)."""
 _STATUSES_BY_CODE: dict[Code | str, int] = {
-    Code.NAME_TOO_LONG: 400, Code.BAD_NAME: 400, Code.IS_A_DIRECTORY: 409, Code.BUSY: 409}
+    Code.NAME_TOO_LONG: 400,
+    Code.BAD_NAME: 400,
+    Code.IS_A_DIRECTORY: 409,
+    Code.BUSY: 409,
+}
 
 
 def http_error(error: Exception) -> HttpError:

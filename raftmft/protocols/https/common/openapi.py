@@ -17,9 +17,14 @@ BOOLEAN: Json = {"type": "boolean"}
 BINARY: Json = {"type": "string", "contentMediaType": "application/octet-stream"}
 TIME: Json = {"type": "string", "format": "date-time"}
 _ERROR = {"$ref": "#/components/schemas/Error"}
-_COMMON_ERRORS = {400: "The request is not valid.", 401: "The credentials are missing or wrong.",
-                  403: "The user may not do this.", 404: "There is nothing at this address.",
-                  429: "A limit is reached. Try again later.", 503: "The cluster is unavailable. Try again later."}
+_COMMON_ERRORS = {
+    400: "The request is not valid.",
+    401: "The credentials are missing or wrong.",
+    403: "The user may not do this.",
+    404: "There is nothing at this address.",
+    429: "A limit is reached. Try again later.",
+    503: "The cluster is unavailable. Try again later.",
+}
 
 
 def nullable(schema: Json) -> Json:
@@ -39,8 +44,13 @@ def array_of(item: Json) -> Json:
 
 def parameter(name: str, where: str, description: str, schema: Json = TEXT, *, is_required: bool = False) -> Json:
     """Describes a parameter in the "query", "header" or "path"."""
-    return {"name": name, "in": where, "description": description, "schema": schema,
-            "required": is_required or where == "path"}
+    return {
+        "name": name,
+        "in": where,
+        "description": description,
+        "schema": schema,
+        "required": is_required or where == "path",
+    }
 
 
 def answer(description: str, schema: Json | None = None, media_type: str = "application/json") -> Json:
@@ -48,19 +58,32 @@ def answer(description: str, schema: Json | None = None, media_type: str = "appl
     return {"description": description, **({} if schema is None else {"content": {media_type: {"schema": schema}}})}
 
 
-def operation(summary: str, responses: Mapping[int, Json | str], *, parameters: Sequence[Json] = (),
-              body: type | Json | None = None, **more: Any) -> Json:
+def operation(
+    summary: str,
+    responses: Mapping[int, Json | str],
+    *,
+    parameters: Sequence[Json] = (),
+    body: type | Json | None = None,
+    **more: Any,
+) -> Json:
     """Describes a route. The errors that every route can have are added.
 
     A text in `responses` describes an error, or a success without a body. `body` is the dataclass of a JSON body, or a
     request body object. `more` has further keys of the operation, such as `description`, `tags` or `security`.
     """
-    described = {str(status): answer(value, _ERROR if status >= 400 else None) if isinstance(value, str) else value
-                 for status, value in sorted({**_COMMON_ERRORS, **responses}.items())}
+    described = {
+        str(status): answer(value, _ERROR if status >= 400 else None) if isinstance(value, str) else value
+        for status, value in sorted({**_COMMON_ERRORS, **responses}.items())
+    }
     if isinstance(body, type):
         body = {"required": True, "content": {"application/json": {"schema": schema_of(body)}}}
-    return {"summary": summary, "parameters": list(parameters), **({"requestBody": body} if body else {}),
-            "responses": described, **more}
+    return {
+        "summary": summary,
+        "parameters": list(parameters),
+        **({"requestBody": body} if body else {}),
+        "responses": described,
+        **more,
+    }
 
 
 def document(routes: Iterable[Route]) -> Json:
@@ -71,13 +94,23 @@ def document(routes: Iterable[Route]) -> Json:
             paths.setdefault(route.pattern.replace(REST, "/" + REST), {})[route.method.lower()] = route.operation
     return {
         "openapi": "3.1.0",
-        "info": {"title": "raftmft file API", "version": __version__,
-                 "description": "Transfers and manages a user's files. A {path} may contain slashes."},
+        "info": {
+            "title": "raftmft file API",
+            "version": __version__,
+            "description": "Transfers and manages a user's files. A {path} may contain slashes.",
+        },
         "security": [{"basic": []}, {"apiKey": []}],
         "paths": paths,
         "components": {
             "securitySchemes": {
                 "basic": {"type": "http", "scheme": "basic", "description": "A user's password or API key."},
-                "apiKey": {"type": "http", "scheme": "bearer", "description": "A user's API key."}},
-            "schemas": {"Error": object_of(error={**TEXT, "description": "The cause, in one line."},
-                                           code={**TEXT, "description": "The kind of error, for programs."})}}}
+                "apiKey": {"type": "http", "scheme": "bearer", "description": "A user's API key."},
+            },
+            "schemas": {
+                "Error": object_of(
+                    error={**TEXT, "description": "The cause, in one line."},
+                    code={**TEXT, "description": "The kind of error, for programs."},
+                )
+            },
+        },
+    }

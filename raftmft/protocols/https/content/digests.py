@@ -15,11 +15,25 @@ from contextlib import suppress
 from raftmft.files.checksums import ALGORITHMS, Checksum, Hashes
 from raftmft.protocols.https.http.messages import HttpError, Request
 
-_FIELDS = {name.lower(): (name, algorithm) for name, algorithm in {
-    "Content-Digest": "", "Repr-Digest": "", "Digest": "", "Upload-Checksum": "", "OC-Checksum": "", "X-Goog-Hash": "",
-    "Content-MD5": "md5", "X-Ms-Blob-Content-MD5": "md5", "X-Amz-Content-Sha256": "sha256",
-    **{f"{prefix}-{algorithm.title()}": algorithm for prefix in ("X-Checksum", "X-Amz-Checksum")
-       for algorithm in (*ALGORITHMS, "crc32c", "crc64nvme")}}.items()}
+_FIELDS = {
+    name.lower(): (name, algorithm)
+    for name, algorithm in {
+        "Content-Digest": "",
+        "Repr-Digest": "",
+        "Digest": "",
+        "Upload-Checksum": "",
+        "OC-Checksum": "",
+        "X-Goog-Hash": "",
+        "Content-MD5": "md5",
+        "X-Ms-Blob-Content-MD5": "md5",
+        "X-Amz-Content-Sha256": "sha256",
+        **{
+            f"{prefix}-{algorithm.title()}": algorithm
+            for prefix in ("X-Checksum", "X-Amz-Checksum")
+            for algorithm in (*ALGORITHMS, "crc32c", "crc64nvme")
+        },
+    }.items()
+}
 """The usual spelling of each header or trailer, and its algorithm unless the value names that."""
 _ALIASES = {"sha": "sha1", "adler": "adler32"}
 _ITEM = re.compile(r"([A-Za-z0-9_-]+)[ =:]+([^ =:].*)")
@@ -39,8 +53,12 @@ def parse_checksums(fields: Mapping[str, str]) -> list[Checksum]:
             else:
                 found.append(checksum)
     if unsupported and not found:
-        raise HttpError(400, f"the algorithm of {unsupported} is not supported; use one of {', '.join(ALGORITHMS)}",
-                        "invalid", _WANTED)
+        raise HttpError(
+            400,
+            f"the algorithm of {unsupported} is not supported; use one of {', '.join(ALGORITHMS)}",
+            "invalid",
+            _WANTED,
+        )
     return found
 
 
@@ -95,11 +113,19 @@ class HashedBody:
         trailers = self._request.trailers
         for name in self.announced:
             if not trailers.get(name) and not self._request.headers.get(name):
-                raise HttpError(400, f"the trailer {_FIELDS[name][0]} was announced but has not arrived; a proxy may "
-                                     "have removed it, so send it as a header", "invalid")
+                raise HttpError(
+                    400,
+                    f"the trailer {_FIELDS[name][0]} was announced but has not arrived; a proxy may "
+                    "have removed it, so send it as a header",
+                    "invalid",
+                )
         in_trailers = parse_checksums(trailers)
         for checksum in in_trailers:
             if checksum.algorithm not in self.algorithms:
-                raise HttpError(400, "a checksum after the body can be verified only if it is announced; add the "
-                                     f"header Trailer: {checksum.source}", "invalid")
+                raise HttpError(
+                    400,
+                    "a checksum after the body can be verified only if it is announced; add the "
+                    f"header Trailer: {checksum.source}",
+                    "invalid",
+                )
         return self.hashes.unmatched(self.in_headers + in_trailers)

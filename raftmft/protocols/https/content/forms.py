@@ -77,7 +77,7 @@ class Form:
                 end = len(self._buffer) - len(self._delimiter) + 1  # the rest may begin a delimiter
             if end > (start := self._position):
                 self._position = min(end, start + MAX_DATA)
-                return memoryview(self._buffer)[start:self._position]
+                return memoryview(self._buffer)[start : self._position]
             await self._fill()
         await self._take_through(self._delimiter)
         if await self._next_file() is not None:
@@ -105,7 +105,7 @@ class Form:
 
     async def _read_epilogue(self) -> None:
         """Accepts only white space after the last delimiter. Anything else means that the file has contained it."""
-        rest = self._buffer[self._position + 2:]
+        rest = self._buffer[self._position + 2 :]
         while True:
             if rest.strip():
                 raise _malformed()
@@ -121,7 +121,7 @@ class Form:
             searched = max(0, len(self._buffer) - self._position - len(marker))
             self._check_envelope(searched)
             await self._fill()
-        taken, self._position = self._buffer[self._position:end], end + len(marker)
+        taken, self._position = self._buffer[self._position : end], end + len(marker)
         self._envelope_bytes += len(taken) + len(marker)
         self._check_envelope(0)
         return taken
@@ -129,12 +129,16 @@ class Form:
     async def _fill(self) -> None:
         if not (piece := await self._read_body()):
             raise _invalid("the form ends before its closing boundary; send all of it, with CRLF line ends")
-        self._buffer, self._position = self._buffer[self._position:] + piece, 0
+        self._buffer, self._position = self._buffer[self._position :] + piece, 0
 
     def _check_envelope(self, more_bytes: int) -> None:
         if self._envelope_bytes + more_bytes > MAX_ENVELOPE_BYTES:
-            raise HttpError(413, f"a form may have at most {MAX_ENVELOPE_BYTES} bytes besides its file; send the file "
-                                 "with a file name, as with curl -F file=@NAME", "too_large")
+            raise HttpError(
+                413,
+                f"a form may have at most {MAX_ENVELOPE_BYTES} bytes besides its file; send the file "
+                "with a file name, as with curl -F file=@NAME",
+                "too_large",
+            )
 
 
 def _parse_headers(block: bytes) -> dict[str, str]:
@@ -151,8 +155,10 @@ def _parse_headers(block: bytes) -> dict[str, str]:
 
 
 def _parameters(header: str) -> dict[str, str]:
-    return {name.lower(): quoted.replace('\\"', '"') or plain.strip(" \t")
-            for name, quoted, plain in _PARAMETER.findall(header)}
+    return {
+        name.lower(): quoted.replace('\\"', '"') or plain.strip(" \t")
+        for name, quoted, plain in _PARAMETER.findall(header)
+    }
 
 
 def _filename(disposition: dict[str, str]) -> bytes:

@@ -36,14 +36,20 @@ _UNUSED = "it would have no effect, so omit it"
 
 _HEADERS = {
     **_each("upload-concat", "send the file as one upload, without parallel parts"),
-    **_each("range x-update-range x-ms-range oc-chunked oc-chunk-offset x-goog-upload-command x-goog-resumable "
-            "x-content-range", _IN_PARTS),
+    **_each(
+        "range x-update-range x-ms-range oc-chunked oc-chunk-offset x-goog-upload-command x-goog-resumable "
+        "x-content-range",
+        _IN_PARTS,
+    ),
     **_each("x-amz-write-offset-bytes x-start-byte", _IN_PARTS, "0"),
     **_each("x-total-chunks uploader-chunks-total", _IN_PARTS, "1"),
-    **_each("upload-complete", _IN_PARTS, "?1"), **_each("upload-incomplete", _IN_PARTS, "?0"),
+    **_each("upload-complete", _IN_PARTS, "?1"),
+    **_each("upload-incomplete", _IN_PARTS, "?0"),
     **_each("x-ms-blob-type", _IN_PARTS, "blockblob"),
-    **_each("x-amz-copy-source x-ms-copy-source x-goog-copy-source x-copy-from destination",
-            "to copy or move a file, use POST with ?action= and ?to="),
+    **_each(
+        "x-amz-copy-source x-ms-copy-source x-goog-copy-source x-copy-from destination",
+        "to copy or move a file, use POST with ?action= and ?to=",
+    ),
     **_each("x-checksum-deploy", "send the content of the file", *_OFF),
     **_each("if if-range x-goog-if-generation-match", "use If-Match or If-None-Match"),
 }
@@ -51,14 +57,19 @@ _OF_TUS = _each("upload-offset upload-defer-length upload-metadata", "tus reques
 _OVERRIDES = ("x-http-method-override", "x-http-method", "x-method-override")
 
 # The names of fields are in lower case, without "-" and "_".
-_CHUNK_COUNTS = _each("dztotalchunkcount resumabletotalchunks flowtotalchunks qqtotalparts chunks totalchunks "
-                      "chunkcount totalparts", _IN_PARTS, "1")
+_CHUNK_COUNTS = _each(
+    "dztotalchunkcount resumabletotalchunks flowtotalchunks qqtotalparts chunks totalchunks chunkcount totalparts",
+    _IN_PARTS,
+    "1",
+)
 """Those of Dropzone, Resumable.js, Flow.js, Fine Uploader, Plupload and their imitations."""
-_CHUNK_NUMBERS = _each("dzchunkindex resumablechunknumber flowchunknumber qqpartindex chunk chunkindex chunknumber "
-                       "partnumber", _IN_PARTS)
+_CHUNK_NUMBERS = _each(
+    "dzchunkindex resumablechunknumber flowchunknumber qqpartindex chunk chunkindex chunknumber partnumber", _IN_PARTS
+)
 """These are harmless only beside a count."""
 _FIELDS = {
-    **_CHUNK_COUNTS, **_CHUNK_NUMBERS,
+    **_CHUNK_COUNTS,
+    **_CHUNK_NUMBERS,
     **_each("offset position dzchunkbyteoffset qqpartbyteoffset", _IN_PARTS, "0"),
     **_each("append resume partial", _IN_PARTS, *_OFF),
     **_each("noclobber nooverwrite exclusive ifnotexists skipexisting autorename", _TO_KEEP, *_OFF),
@@ -69,14 +80,22 @@ _FIELDS = {
 }
 _QUERY = {
     **_FIELDS,
-    **_each("blockid uploads", _IN_PARTS), **_each("uploadtype", _IN_PARTS, "media"),
+    **_each("blockid uploads", _IN_PARTS),
+    **_each("uploadtype", _IN_PARTS, "media"),
     **_each("comp acl tagging versionid to mtime", _UNUSED),
 }
 _OF_DELETE = _each("name version uploadid", "DELETE removes exactly what its path names")
-_SIZES = frozenset("uploadlength xfilesize xexpectedentitylength xuploadcontentlength octotallength dztotalfilesize "
-                   "resumabletotalsize flowtotalsize qqtotalfilesize totalsize".split())
-_PARTIAL_TYPES = ("application/offset+octet-stream", "application/partial-upload", "multipart/byteranges",
-                  "message/byterange", "application/x-sabredav-partialupdate")
+_SIZES = frozenset(
+    "uploadlength xfilesize xexpectedentitylength xuploadcontentlength octotallength dztotalfilesize "
+    "resumabletotalsize flowtotalsize qqtotalfilesize totalsize".split()
+)
+_PARTIAL_TYPES = (
+    "application/offset+octet-stream",
+    "application/partial-upload",
+    "multipart/byteranges",
+    "message/byterange",
+    "application/x-sabredav-partialupdate",
+)
 _WHOLE_RANGE = re.compile(r"bytes[ =]0-(-1|[0-9]{1,18})/([0-9]{1,18})")
 _BOOLEANS = {"": True, "true": True, "1": True, "t": True, "false": False, "0": False, "f": False}
 
@@ -97,8 +116,11 @@ def check_change(request: Request, honored: Collection[str] = (), method: str = 
     for name, value in query:
         if name == "action" and value in ("mkdir", "move", "copy", "append", "flush"):
             raise _invalid(f"?action={value} is not supported here; POST /files/PATH has mkdir, move and copy")
-        if name != "overwrite" and _BOOLEANS.get(value.lower()) is not True and get_close_matches(
-                name.lower(), ["overwrite"], cutoff=0.8):
+        if (
+            name != "overwrite"
+            and _BOOLEANS.get(value.lower()) is not True
+            and get_close_matches(name.lower(), ["overwrite"], cutoff=0.8)
+        ):
             raise _invalid(f"there is no parameter {name}; {_TO_KEEP}")
 
 
@@ -110,14 +132,23 @@ def check_form(fields: Fields, method: str) -> None:
 def check_encoding(headers: Mapping[str, str]) -> None:
     """Refuses a body, or the part of a form, whose bytes would have to be decoded."""
     if headers.get("x-amz-content-sha256", "").startswith("STREAMING-") or "x-amz-decoded-content-length" in headers:
-        raise HttpError(415, "the encoding aws-chunked is not supported; send the bytes of the file with an HTTP "
-                             "client instead of an S3 client", "invalid")
+        raise HttpError(
+            415,
+            "the encoding aws-chunked is not supported; send the bytes of the file with an HTTP "
+            "client instead of an S3 client",
+            "invalid",
+        )
     if headers.get("content-encoding", "identity").lower() not in ("", "identity"):
-        raise HttpError(415, "Content-Encoding is not supported; omit it to store the body as it is", "invalid",
-                        {"accept-encoding": "identity"})
+        raise HttpError(
+            415,
+            "Content-Encoding is not supported; omit it to store the body as it is",
+            "invalid",
+            {"accept-encoding": "identity"},
+        )
     if headers.get("content-transfer-encoding", "").lower() in ("base64", "quoted-printable"):
-        raise HttpError(415, "Content-Transfer-Encoding is not supported; omit it, and send the bytes of the file",
-                        "invalid")
+        raise HttpError(
+            415, "Content-Transfer-Encoding is not supported; omit it, and send the bytes of the file", "invalid"
+        )
 
 
 def check_whole(headers: Mapping[str, str]) -> None:
@@ -141,8 +172,11 @@ def check_size(fields: Fields, size: int | None) -> None:
 
 def overwrite_of(request: Request, fields: Fields = ()) -> bool | None:
     """Returns what the query, the fields of a form, and WebDAV's header Overwrite say, or None if they are silent."""
-    values = {_BOOLEANS.get(value.lower()) for name, value in (*request.query_fields, *fields, *request.headers.items())
-              if name.lower() == "overwrite"}
+    values = {
+        _BOOLEANS.get(value.lower())
+        for name, value in (*request.query_fields, *fields, *request.headers.items())
+        if name.lower() == "overwrite"
+    }
     if None in values or len(values) > 1:
         raise _invalid("the parameter overwrite takes no value, or either true or false")
     return values.pop() if values else None

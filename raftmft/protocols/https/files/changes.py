@@ -109,8 +109,9 @@ def stored_response(scope: Scope, seen: bytes, stored: Stored) -> Response:
 
 def _created(scope: Scope, seen: bytes) -> Response:
     seen = shown_path(seen)
-    return json_response({"path": text_of(seen), "href": scope.href(seen), "pending": False}, 201,
-                         {"location": scope.href(seen)})
+    return json_response(
+        {"path": text_of(seen), "href": scope.href(seen), "pending": False}, 201, {"location": scope.href(seen)}
+    )
 
 
 def _below_root(seen: bytes) -> bytes:

@@ -24,10 +24,14 @@ _RANGE = re.compile(r"bytes=[ \t,]*([0-9]*)-([0-9]*)[ \t,]*", re.IGNORECASE | re
 _MAX_DIGITS = 19
 _MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split()
 _MONTH, _CLOCK = f"(?P<month>{'|'.join(_MONTHS)})", r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)"
-_DATES = [re.compile(pattern, re.ASCII) for pattern in (
-    rf"[A-Z][a-z]{{2}}, (?P<day>\d\d) {_MONTH} (?P<year>\d{{4}}) {_CLOCK} GMT",
-    rf"[A-Z][a-z]{{2,5}}day, (?P<day>\d\d)-{_MONTH}-(?P<year>\d\d) {_CLOCK} GMT",
-    rf"[A-Z][a-z]{{2}} {_MONTH} (?P<day>[ \d]\d) {_CLOCK} (?P<year>\d{{4}})")]
+_DATES = [
+    re.compile(pattern, re.ASCII)
+    for pattern in (
+        rf"[A-Z][a-z]{{2}}, (?P<day>\d\d) {_MONTH} (?P<year>\d{{4}}) {_CLOCK} GMT",
+        rf"[A-Z][a-z]{{2,5}}day, (?P<day>\d\d)-{_MONTH}-(?P<year>\d\d) {_CLOCK} GMT",
+        rf"[A-Z][a-z]{{2}} {_MONTH} (?P<day>[ \d]\d) {_CLOCK} (?P<year>\d{{4}})",
+    )
+]
 """IMF-fixdate, and the two obsolete formats that a server must accept."""
 
 
@@ -58,8 +62,17 @@ def parse_date(text: str) -> int | None:
         latest = time.gmtime().tm_year + 50
         year = latest - (latest - year) % 100
     try:
-        return int(datetime(year, _MONTHS.index(match["month"]) + 1, int(match["day"]), int(match["hour"]),
-                            int(match["minute"]), min(59, int(match["second"])), tzinfo=UTC).timestamp())
+        return int(
+            datetime(
+                year,
+                _MONTHS.index(match["month"]) + 1,
+                int(match["day"]),
+                int(match["hour"]),
+                int(match["minute"]),
+                min(59, int(match["second"])),
+                tzinfo=UTC,
+            ).timestamp()
+        )
     except ValueError:
         return None
 
@@ -78,8 +91,9 @@ def parse_tags(text: str, *, accepts_weak: bool) -> tuple[int, ...]:
         if _VERSION.fullmatch(match[2]) and (accepts_weak or not match[1]):
             versions.append(int(match[2], 16))
     if position < len(text):
-        raise HttpError(400, f'If-Match and If-None-Match take * or up to {MAX_TAGS} entity tags in quotes, like "1f"',
-                        "invalid")
+        raise HttpError(
+            400, f'If-Match and If-None-Match take * or up to {MAX_TAGS} entity tags in quotes, like "1f"', "invalid"
+        )
     return tuple(versions)
 
 
@@ -89,10 +103,12 @@ def precondition_of(headers: Mapping[str, str]) -> Precondition | None:
         return None
     match, none_match = headers.get("if-match"), headers.get("if-none-match", "")
     condition = Precondition(
-        must_exist=match is not None, must_be_absent=none_match == "*",
+        must_exist=match is not None,
+        must_be_absent=none_match == "*",
         one_of=None if match is None or match == "*" else parse_tags(match, accepts_weak=False),
         none_of=() if none_match == "*" else parse_tags(none_match, accepts_weak=True),
-        unmodified_since=parse_date(headers.get("if-unmodified-since", "")) if match is None else None)
+        unmodified_since=parse_date(headers.get("if-unmodified-since", "")) if match is None else None,
+    )
     return None if condition == Precondition() else condition
 
 
@@ -106,8 +122,11 @@ def precondition_of_change(headers: Mapping[str, str]) -> Precondition | None:
 def check_unconditional(headers: Mapping[str, str]) -> None:
     """Raises HttpError if a request that cannot be conditional has a precondition."""
     if precondition_of_change(headers) is not None:
-        raise HttpError(400, "preconditions apply only to downloads, PUT, form uploads and DELETE at /files; omit the "
-                             "If- headers", "invalid")
+        raise HttpError(
+            400,
+            "preconditions apply only to downloads, PUT, form uploads and DELETE at /files; omit the If- headers",
+            "invalid",
+        )
 
 
 def precondition_failed() -> HttpError:
@@ -144,6 +163,10 @@ def range_of(headers: Mapping[str, str], version: int, size: int) -> ByteRange |
     else:
         wanted = ByteRange(first, size if last is None else min(size, last + 1))
     if wanted.start >= size:
-        raise HttpError(416, f"the range is outside the file, which has {size} bytes", "range_not_satisfiable",
-                        {"content-range": f"bytes */{size}"})
+        raise HttpError(
+            416,
+            f"the range is outside the file, which has {size} bytes",
+            "range_not_satisfiable",
+            {"content-range": f"bytes */{size}"},
+        )
     return wanted

@@ -56,8 +56,9 @@ async def get(request: Request, scope: Scope) -> Response | None:
     return await _send_file(request, scope.files, file, path)
 
 
-async def send_content(files: FileSession, file: ReadFile, start: int, end: int,
-                       write: Callable[[memoryview], Awaitable[None]]) -> None:
+async def send_content(
+    files: FileSession, file: ReadFile, start: int, end: int, write: Callable[[memoryview], Awaitable[None]]
+) -> None:
     """Passes a range of an open file to `write` without copying it, as fast as the bandwidth limit allows."""
     while start < end:
         length = min(MAX_DATA, end - start)
@@ -100,8 +101,11 @@ def _not_modified(version: int) -> Response:
 
 def _headers(path: bytes, version: int, mtime: int, digest: str) -> dict[str, str]:
     headers = attachment_headers(path.rpartition(b"/")[2])
-    headers |= {"etag": conditions.entity_tag(version), "last-modified": conditions.last_modified(mtime),
-                "accept-ranges": "bytes"}
+    headers |= {
+        "etag": conditions.entity_tag(version),
+        "last-modified": conditions.last_modified(mtime),
+        "accept-ranges": "bytes",
+    }
     if _BLAKE3.fullmatch(digest):
         headers["repr-digest"] = f"blake3=:{base64.b64encode(bytes.fromhex(digest)).decode()}:"
     return headers

@@ -36,12 +36,20 @@ async def list_directory(request: Request, scope: Scope, directory: Described) -
     entries: list[dict[str, Any]] = []
     cursor = None
     async for rows, has_more in WholeFiles(scope.files).pages(directory, after, limit):
-        entries += [{"name": text_of(name), "href": prefix + quote_from_bytes(name),
-                     "type": _TYPES_BY_MODE[stat.S_IFMT(mode)], "size": size, "modified": iso_time(mtime)}
-                    for name, size, _, _, mode, _, mtime, _ in rows]
+        entries += [
+            {
+                "name": text_of(name),
+                "href": prefix + quote_from_bytes(name),
+                "type": _TYPES_BY_MODE[stat.S_IFMT(mode)],
+                "size": size,
+                "modified": iso_time(mtime),
+            }
+            for name, size, _, _, mode, _, mtime, _ in rows
+        ]
         cursor = base64.urlsafe_b64encode(rows[-1][0]).decode().rstrip("=") if has_more else None
-    return json_response({"path": text_of(seen), "rights": words_of(directory.rights), "entries": entries,
-                          "next": cursor})
+    return json_response(
+        {"path": text_of(seen), "rights": words_of(directory.rights), "entries": entries, "next": cursor}
+    )
 
 
 async def describe(request: Request, scope: Scope) -> Response:
@@ -51,11 +59,19 @@ async def describe(request: Request, scope: Scope) -> Response:
     if entry is None:
         raise HttpError(404, "there is no such file or directory", "not_found")
     is_published_file = entry.kind == "file" and found.pending is None
-    return json_response({
-        "path": text_of(seen), "href": scope.href(seen), "type": TYPES_BY_KIND[entry.kind], "size": entry.size,
-        "modified": iso_time(entry.mtime), "rights": words_of(found.rights), "pending": found.pending is not None,
-        "etag": entity_tag(entry.version) if is_published_file else None,
-        "blake3": (found.digest or None) if is_published_file else None})
+    return json_response(
+        {
+            "path": text_of(seen),
+            "href": scope.href(seen),
+            "type": TYPES_BY_KIND[entry.kind],
+            "size": entry.size,
+            "modified": iso_time(entry.mtime),
+            "rights": words_of(found.rights),
+            "pending": found.pending is not None,
+            "etag": entity_tag(entry.version) if is_published_file else None,
+            "blake3": (found.digest or None) if is_published_file else None,
+        }
+    )
 
 
 def shown_path(seen: bytes) -> bytes:

@@ -25,16 +25,27 @@ async def list_trash(request: Request, scope: Scope) -> Response:
     """Returns a page of the deleted files in the user's view, newest first."""
     limit = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
     items, after = await WholeFiles(scope.files).trash(_position_of(request.query.get("after", "")), limit)
-    return json_response({"items": [_deleted(scope, item) for item in items],
-                          "next": after and f"{after[0]}_{after[1]}"})
+    return json_response(
+        {"items": [_deleted(scope, item) for item in items], "next": after and f"{after[0]}_{after[1]}"}
+    )
 
 
 async def list_versions(request: Request, scope: Scope) -> Response:
     """Returns the previous versions of the file in ?path=, newest first."""
     items = await WholeFiles(scope.files).versions(request.query_path("path"))
-    return json_response({"versions": [
-        {"id": str(item.version), "size": item.size, "modified": iso_time(item.mtime),
-         "replaced": iso_time(item.time_ms // 1000)} for item in items]})
+    return json_response(
+        {
+            "versions": [
+                {
+                    "id": str(item.version),
+                    "size": item.size,
+                    "modified": iso_time(item.mtime),
+                    "replaced": iso_time(item.time_ms // 1000),
+                }
+                for item in items
+            ]
+        }
+    )
 
 
 async def show_terms(request: Request, scope: Scope) -> Response:
@@ -68,9 +79,17 @@ async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response
 
 def _deleted(scope: Scope, item: KeptItem) -> dict[str, Any]:
     path = path_bytes(item.path)
-    return {"id": str(item.version), "path": text_of(path), "href": scope.href(path), "type": "file",
-            "size": item.size, "modified": iso_time(item.mtime), "deleted": iso_time(item.time_ms // 1000),
-            "expires": iso_time((item.expires_ms or 0) // 1000), "name_taken": item.is_name_taken}
+    return {
+        "id": str(item.version),
+        "path": text_of(path),
+        "href": scope.href(path),
+        "type": "file",
+        "size": item.size,
+        "modified": iso_time(item.mtime),
+        "deleted": iso_time(item.time_ms // 1000),
+        "expires": iso_time((item.expires_ms or 0) // 1000),
+        "name_taken": item.is_name_taken,
+    }
 
 
 def _position_of(cursor: str) -> Position | None:

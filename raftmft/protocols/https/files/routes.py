@@ -16,6 +16,7 @@ ScopedHandler = Callable[[Request, Scope], Awaitable[Response | None]]
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes. Each authenticates its request first."""
+
     def served(handler: ScopedHandler, *, changes_nothing: bool = False) -> Handler:
         async def serve(request: Request) -> Response | None:
             if request.is_safe:  # the handlers of changes check this themselves, and record a refusal

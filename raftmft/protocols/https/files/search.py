@@ -34,9 +34,15 @@ async def search(request: Request, scope: Scope) -> Response:
 
 def _described(scope: Scope, top: bytes, match: Match) -> dict[str, Any]:
     path = b"/".join((top.rstrip(b"/"), *match.path))
-    return {"name": text_of(match.path[-1]), "path": text_of(path), "href": scope.href(path),
-            "type": TYPES_BY_KIND[match.kind], "size": match.size, "modified": iso_time(match.mtime),
-            "rights": words_of(match.rights)}
+    return {
+        "name": text_of(match.path[-1]),
+        "path": text_of(path),
+        "href": scope.href(path),
+        "type": TYPES_BY_KIND[match.kind],
+        "size": match.size,
+        "modified": iso_time(match.mtime),
+        "rights": words_of(match.rights),
+    }
 
 
 def _position_of(cursor: str) -> Path:

@@ -28,8 +28,9 @@ async def list_unfinished(request: Request, scope: Scope) -> Response:
     if not re.fullmatch(CURSOR_PATTERN, after):
         raise HttpError(400, "after must be the value of next from the previous page", "invalid")
     items = await WholeFiles(scope.files).unfinished(int(after or 0), limit)
-    return json_response({"items": [_described(item) for item in items],
-                          "next": str(items[-1].id) if len(items) == limit else None})
+    return json_response(
+        {"items": [_described(item) for item in items], "next": str(items[-1].id) if len(items) == limit else None}
+    )
 
 
 async def discard_unfinished(request: Request, scope: Scope) -> Response:
@@ -41,6 +42,12 @@ async def discard_unfinished(request: Request, scope: Scope) -> Response:
 
 
 def _described(item: UnfinishedUpload) -> dict[str, Any]:
-    return {"id": str(item.id), "path": text_of(bytes_of(item.path)), "size": item.size, "state": item.state,
-            "sender": item.sender, "modified": iso_time(item.touched_ms // 1000),
-            "expires": None if item.expires_ms is None else iso_time(item.expires_ms // 1000)}
+    return {
+        "id": str(item.id),
+        "path": text_of(bytes_of(item.path)),
+        "size": item.size,
+        "state": item.state,
+        "sender": item.sender,
+        "modified": iso_time(item.touched_ms // 1000),
+        "expires": None if item.expires_ms is None else iso_time(item.expires_ms // 1000),
+    }

@@ -81,11 +81,16 @@ class _Incoming:
         if boundary := forms.boundary_of(request.headers.get("content-type", "")):
             await self._open_form(boundary)
         elif request.method == "POST":
-            raise HttpError(400, "to upload a file, use PUT (curl -T), or POST a form with its boundary in the "
-                                 "Content-Type (curl -F file=@NAME)", "invalid")
+            raise HttpError(
+                400,
+                "to upload a file, use PUT (curl -T), or POST a form with its boundary in the "
+                "Content-Type (curl -F file=@NAME)",
+                "invalid",
+            )
         elif request.rest.endswith(b"/"):
-            raise HttpError(400, "the address must end with the file's name; use POST ?action=mkdir for a directory",
-                            "invalid")
+            raise HttpError(
+                400, "the address must end with the file's name; use POST ?action=mkdir for a directory", "invalid"
+            )
         elif not request.has_framing:
             await self._check_without_length()
         self._read_options(request.content_length if self._form is None else None)
@@ -100,8 +105,9 @@ class _Incoming:
         # access/pool.py has confirmed the session of this request behind a barrier, or has committed its login.
         how = REPLACE._replace(follows_barrier=True, is_unacknowledged=not is_recorded_first)
         with changes.if_unmet(lambda: self._unmet()):
-            async with WholeUpload(files, path, self._least_bytes, self._condition, is_checked_first=expects_reply,
-                                   how=how) as upload:
+            async with WholeUpload(
+                files, path, self._least_bytes, self._condition, is_checked_first=expects_reply, how=how
+            ) as upload:
                 try:
                     await (self._receive_body(upload) if self._form is None else self._receive_form(upload, self._form))
                     self._hashes.verify(self._body.unmatched() + self._of_part)
@@ -118,7 +124,7 @@ class _Incoming:
         may_be_form = forms.media_type(self._request.headers.get("content-type", "")) == forms.FORM_DATA
         while piece := await self._body.read():
             if may_be_form and len(beginning) < forms.SNIFFED_BYTES:
-                beginning += piece[:forms.SNIFFED_BYTES]
+                beginning += piece[: forms.SNIFFED_BYTES]
                 forms.check_not_a_form(beginning)
             await upload.write(piece)
 
@@ -151,14 +157,20 @@ class _Incoming:
         if self._is_visitor:
             return
         entry = await WholeFiles(self._scope.files).entry_at(self._scope.path(self._request.rest))
-        if entry is not None and entry.kind != "dir" and entry.size and not (
-                self._condition and self._condition.must_be_absent):
+        if (
+            entry is not None
+            and entry.kind != "dir"
+            and entry.size
+            and not (self._condition and self._condition.must_be_absent)
+        ):
             raise _would_empty()
         condition, empty = self._condition or Precondition(), () if entry is None else (entry.version,)
         if self._condition is None:
             self._unmet = _would_empty
-        self._condition = replace(condition, one_of=tuple(
-            version for version in empty if condition.one_of is None or version in condition.one_of))
+        self._condition = replace(
+            condition,
+            one_of=tuple(version for version in empty if condition.one_of is None or version in condition.one_of),
+        )
 
     def _read_options(self, size: int | None) -> None:
         """Applies the query and the fields of the form so far. `size` is that of the file, if it is known."""
@@ -181,8 +193,9 @@ def _exists() -> HttpError:
 
 
 def _would_empty() -> HttpError:
-    return HttpError(411, "the request has no length, so it would empty the existing file; send Content-Length or a "
-                          "chunked body")
+    return HttpError(
+        411, "the request has no length, so it would empty the existing file; send Content-Length or a chunked body"
+    )
 
 
 @contextmanager
@@ -192,6 +205,7 @@ def _explaining_missing_directory() -> Iterator[None]:
         yield
     except Refused as refusal:
         if refusal.code == Code.NOT_FOUND and str(refusal).startswith("no such file or directory"):
-            raise HttpError(404, "the file's directory does not exist; create it, or add ?parents",
-                            "not_found") from None
+            raise HttpError(
+                404, "the file's directory does not exist; create it, or add ?parents", "not_found"
+            ) from None
         raise

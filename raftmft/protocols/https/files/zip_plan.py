@@ -31,8 +31,17 @@ REPORT_NAME = "FILES-LEFT-OUT.txt"
 _RESERVED_CHARACTERS = re.compile(r'[<>:"|?*]|[. ]\Z')
 """Windows refuses these, takes ":" for a drive or a stream, and drops a final dot or space, so that ".. " is ".."."""
 _DEVICE = re.compile(r"(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(\.|\Z)", re.IGNORECASE)
-_ABOUT_ONE_PATH = frozenset({Code.NOT_FOUND, Code.NOT_A_DIRECTORY, Code.IS_A_DIRECTORY, Code.PERMISSION, Code.LOOP,
-                             Code.NAME_TOO_LONG, Code.BAD_NAME})
+_ABOUT_ONE_PATH = frozenset(
+    {
+        Code.NOT_FOUND,
+        Code.NOT_A_DIRECTORY,
+        Code.IS_A_DIRECTORY,
+        Code.PERMISSION,
+        Code.LOOP,
+        Code.NAME_TOO_LONG,
+        Code.BAD_NAME,
+    }
+)
 
 
 class Planned(NamedTuple):
@@ -76,7 +85,8 @@ def _folded(name: str) -> str:
 def concerns_one_path(error: BaseException) -> bool:
     """Returns whether an archive can continue without the entry that has caused this error."""
     return isinstance(error, BadPath | FileError) or (
-        isinstance(error, Refused) and error.code in _ABOUT_ONE_PATH and str(error) != UNAVAILABLE)
+        isinstance(error, Refused) and error.code in _ABOUT_ONE_PATH and str(error) != UNAVAILABLE
+    )
 
 
 @dataclass(slots=True)
@@ -116,8 +126,12 @@ class Plan:
         """Adds a name of the kind "file", "dir" or "link". Raises HttpError if the archive would be too large."""
         self.name_chars += len(entry.name)
         if len(self.entries) + len(self.left_out) >= MAX_ENTRIES or self.name_chars > MAX_NAME_CHARS:
-            raise HttpError(413, f"a zip archive has at most {MAX_ENTRIES:,} entries, or fewer if their paths are "
-                                 "long; select fewer files or directories", "too_large")
+            raise HttpError(
+                413,
+                f"a zip archive has at most {MAX_ENTRIES:,} entries, or fewer if their paths are "
+                "long; select fewer files or directories",
+                "too_large",
+            )
         if kind == "link":
             self.leave_out(entry.name, "it is a symbolic link")
         else:

@@ -60,8 +60,9 @@ async def get_zip(request: Request, scope: Scope) -> None:
             return await (await request.respond(200, headers)).finish()
         plan = await plan_of(whole, directory, selection)
         if selection and not plan.entries:
-            raise HttpError(404, f"none of the selected names can be put into an archive: {plan.left_out[0]}",
-                            "not_found")
+            raise HttpError(
+                404, f"none of the selected names can be put into an archive: {plan.left_out[0]}", "not_found"
+            )
         if scope.before_archive is not None:
             files = [entry.path for batch in plan.batches() for entry in batch]
             plan.remove(await scope.before_archive(directory.path, files))
@@ -123,8 +124,9 @@ class _Archive:
             try:
                 await self._whole.end_archive(self._sent, is_delivered=is_delivered)
             except RaftmftError as error:  # the downloads stay incomplete, so no rule deletes their files
-                log.warning("could not record the end of a zip archive: %s", error,
-                            extra=fields(**self._files.user.about))
+                log.warning(
+                    "could not record the end of a zip archive: %s", error, extra=fields(**self._files.user.about)
+                )
 
     async def _add_directories(self) -> None:
         directories = [entry for entry in self._plan.entries if entry.name.endswith("/")]
@@ -150,6 +152,7 @@ class _Archive:
         info = _info(entry.name, file.attrs.mtime or 0, stat.S_IFREG | 0o644)
         info.file_size = file.size  # zipfile decides by this whether the entry needs ZIP64
         with self._zip.open(info, "w") as member:
+
             async def write(data: memoryview) -> None:
                 member.write(data)
                 await self._output.send()
@@ -176,8 +179,9 @@ def _info(name: str, mtime: int, mode: int) -> zipfile.ZipInfo:
 @contextmanager
 def _counted(who: tuple[int, bool]) -> Iterator[None]:
     if len(_in_progress) >= MAX_ARCHIVES or _in_progress.count(who) >= MAX_ARCHIVES_OF_USER:
-        raise HttpError(429, "too many zip archives are being sent; try again when one has finished", "limit",
-                        {"retry-after": "10"})
+        raise HttpError(
+            429, "too many zip archives are being sent; try again when one has finished", "limit", {"retry-after": "10"}
+        )
     _in_progress.append(who)
     try:
         yield

@@ -61,7 +61,7 @@ class Input:
         searched = 0
         while (end := _END_OF_HEAD.search(self.buffered, searched, limits.MAX_HEAD_BYTES)) is None:
             if len(self.buffered) >= limits.MAX_HEAD_BYTES:
-                status = 431 if b"\n" in self.buffered[:limits.MAX_HEAD_BYTES] else 414
+                status = 431 if b"\n" in self.buffered[: limits.MAX_HEAD_BYTES] else 414
                 raise HttpError(status, f"a request's line and headers may have at most {limits.MAX_HEAD_BYTES} bytes")
             searched = max(0, len(self.buffered) - 2)
             try:
@@ -69,8 +69,8 @@ class Input:
             except TooSlow:
                 limit_s = self.timings.head_limit_s
                 raise HttpError(408, f"the headers did not arrive within {limit_s:g} seconds") from None
-        head = bytes(self.buffered[:end.end()])
-        del self.buffered[:len(head)]
+        head = bytes(self.buffered[: end.end()])
+        del self.buffered[: len(head)]
         return head.lstrip(b"\r\n")  # RFC 9112, 2.2: some clients send an empty line after a body
 
 

@@ -34,10 +34,16 @@ class Connection:
     `on_left` is called if the client disconnects during a request that is not authenticated yet.
     """
 
-    def __init__(self, stream: TlsStream, client: Client, handle: Handler, timings: limits.HttpTimings,
-                 on_first_request: Callable[[], None],
-                 on_discard_limit: Callable[[Request, str], None] = lambda *_: None,
-                 on_left: Callable[[Client], None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        stream: TlsStream,
+        client: Client,
+        handle: Handler,
+        timings: limits.HttpTimings,
+        on_first_request: Callable[[], None],
+        on_discard_limit: Callable[[Request, str], None] = lambda *_: None,
+        on_left: Callable[[Client], None] = lambda _: None,
+    ) -> None:
         self._stream, self._input, self._handle = stream, Input(stream, timings), handle
         self.client = self._last_client = client
         self._on_discard_limit = on_discard_limit
@@ -70,8 +76,12 @@ class Connection:
                 with suppress(ConnectionLost):
                     self._stream.write(_last_response(error.response()))
             except ConnectionLost as error:
-                log.debug("the HTTPS connection from %s ended: %s", self.client.address, error,
-                          extra=fields(address=self.client.address))
+                log.debug(
+                    "the HTTPS connection from %s ended: %s",
+                    self.client.address,
+                    error,
+                    extra=fields(address=self.client.address),
+                )
             self._report_first_request()
             await self._stream.close(self._input.timings.linger_s)
         finally:
@@ -156,8 +166,13 @@ class Connection:
         except ConnectionLost:
             raise
         except Exception:
-            _bugs.say("could not serve %s %s: %s", request.method, request.route, traceback.format_exc(),
-                      extra=fields(address=self.client.address))
+            _bugs.say(
+                "could not serve %s %s: %s",
+                request.method,
+                request.route,
+                traceback.format_exc(),
+                extra=fields(address=self.client.address),
+            )
             request.is_last = True
             return HttpError(500, "an internal error occurred; the server's log has the details", "internal")
 

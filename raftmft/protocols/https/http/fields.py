@@ -16,9 +16,11 @@ from raftmft.text.display import clipped
 
 MAX_INTEGER = (1 << 53) - 1
 _TYPES: dict[type, tuple[str, dict[str, Any]]] = {
-    str: ("text", {"type": "string"}), bool: ("true or false", {"type": "boolean"}),
+    str: ("text", {"type": "string"}),
+    bool: ("true or false", {"type": "boolean"}),
     int: ("a whole number", {"type": "integer", "minimum": -MAX_INTEGER, "maximum": MAX_INTEGER}),
-    list: ("a list of texts", {"type": "array", "items": {"type": "string"}})}
+    list: ("a list of texts", {"type": "array", "items": {"type": "string"}}),
+}
 
 Record = TypeVar("Record")
 
@@ -51,8 +53,9 @@ def read_record(record: type[Record], body: bytes) -> Record:
     fields = _fields_of(record)  # type: ignore[arg-type]
     for name, value in given.items():
         if name not in fields:
-            raise HttpError(400, f"there is no field '{clipped(name, 64)}'; the fields are {', '.join(fields)}",
-                            "invalid")
+            raise HttpError(
+                400, f"there is no field '{clipped(name, 64)}'; the fields are {', '.join(fields)}", "invalid"
+            )
         if not (fields[name].is_nullable if value is None else _has_type(value, fields[name].kind)):
             raise HttpError(400, f"{name} must be {_TYPES[fields[name].kind][0]}", "invalid")
     if missing := [name for name, field in fields.items() if field.is_required and name not in given]:
@@ -77,5 +80,9 @@ def schema_of(record: type) -> dict[str, Any]:
     for name, schema in properties.items():
         if fields[name].is_nullable:
             schema["type"] = [schema["type"], "null"]
-    return {"type": "object", "properties": properties, "additionalProperties": False,
-            "required": [name for name, field in fields.items() if field.is_required]}
+    return {
+        "type": "object",
+        "properties": properties,
+        "additionalProperties": False,
+        "required": [name for name, field in fields.items() if field.is_required],
+    }

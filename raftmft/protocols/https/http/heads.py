@@ -56,7 +56,7 @@ def parse_head(data: bytes) -> Head:
         raise HttpError(400, "Transfer-Encoding requires HTTP/1.1, and excludes Content-Length")
     target = event.target.decode()
     if absolute := _ABSOLUTE_FORM.match(target):
-        target = "/" + target[absolute.end():].removeprefix("/")
+        target = "/" + target[absolute.end() :].removeprefix("/")
     if not target.startswith("/"):
         raise HttpError(400, "the path must begin with a slash")
     path, _, query = target.partition("?")

@@ -20,8 +20,17 @@ from raftmft.protocols.https.http.replies import Reply
 from raftmft.protocols.https.http.responses import Headers, HttpError, Response, encode_head, has_body, json_response
 from raftmft.protocols.tls import ConnectionLost, TooSlow
 
-__all__ = ["CLIENT_HEADER", "BodyCut", "ConnectionLost", "Headers", "HttpError", "Reply", "Request", "Response",
-           "json_response"]
+__all__ = [
+    "CLIENT_HEADER",
+    "BodyCut",
+    "ConnectionLost",
+    "Headers",
+    "HttpError",
+    "Reply",
+    "Request",
+    "Response",
+    "json_response",
+]
 
 CLIENT_HEADER = "x-raftmft-client"
 """The web client sends this with each request. Another origin cannot, because this port allows no CORS requests."""
@@ -98,8 +107,11 @@ class Request:
         else:
             is_foreign = headers.get("origin", self.origin) != self.origin
         if is_foreign or not (self.is_safe or CLIENT_HEADER in headers):
-            raise HttpError(403, "this request is accepted only from the web client; programs use Basic "
-                                 "authentication or an API key", "permission")
+            raise HttpError(
+                403,
+                "this request is accepted only from the web client; programs use Basic authentication or an API key",
+                "permission",
+            )
 
     # --- the body ------------------------------------------------------------------------------------------------
     async def read(self) -> memoryview:
@@ -201,10 +213,16 @@ class Request:
         if has_body(status) and (is_chunked or length is not None):
             framing.append("transfer-encoding: chunked" if is_chunked else f"content-length: {length}")
         headers = {**self.reply_headers, **headers}
-        self.reply = Reply(self._input, encode_head(status, headers, framing), length, is_chunked=is_chunked,
-                           has_body=has_body(status) and self._head.method != "HEAD",
-                           is_for_browser="sec-fetch-dest" in self.headers, is_last=self.is_last,
-                           is_proxied=self._is_proxied)
+        self.reply = Reply(
+            self._input,
+            encode_head(status, headers, framing),
+            length,
+            is_chunked=is_chunked,
+            has_body=has_body(status) and self._head.method != "HEAD",
+            is_for_browser="sec-fetch-dest" in self.headers,
+            is_last=self.is_last,
+            is_proxied=self._is_proxied,
+        )
         return self.reply
 
     def _is_proxied(self) -> bool:

@@ -36,8 +36,18 @@ class Reply:
     `length` is None if it is not known. The head is sent together with the first bytes of the body.
     """
 
-    def __init__(self, source: Input, head: bytes, length: int | None, *, is_chunked: bool, has_body: bool,
-                 is_for_browser: bool, is_last: bool, is_proxied: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        source: Input,
+        head: bytes,
+        length: int | None,
+        *,
+        is_chunked: bool,
+        has_body: bool,
+        is_for_browser: bool,
+        is_last: bool,
+        is_proxied: Callable[[], bool],
+    ) -> None:
         self._input, self._stream, self._head, self._length = source, source.stream, head, length
         self._is_chunked, self._has_body, self._is_for_browser = is_chunked, has_body, is_for_browser
         self._is_last, self._is_proxied = is_last, is_proxied
@@ -100,8 +110,10 @@ class Reply:
         if not self.is_finished or self._is_interrupted:
             return False
         direct_s = BROWSER_QUIET_S if self._is_for_browser else self._timings.most_quiet_s
-        quiet_s = min(self._timings.proxied_quiet_s if not self._is_last and self._is_proxied() else direct_s,
-                      self._timings.least_quiet_s + self._sent / SLOW_READER_BYTES_PER_S)
+        quiet_s = min(
+            self._timings.proxied_quiet_s if not self._is_last and self._is_proxied() else direct_s,
+            self._timings.least_quiet_s + self._sent / SLOW_READER_BYTES_PER_S,
+        )
         try:
             while True:
                 was_acknowledged = not self._stream.unacknowledged_bytes()

@@ -16,10 +16,14 @@ Headers = Mapping[str, str | list[str]]
 
 DEFAULT_HEADERS = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-                               "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; "
-                               "require-trusted-types-for 'script'",
-    "x-content-type-options": "nosniff", "referrer-policy": "same-origin", "cache-control": "no-store",
-    "cross-origin-opener-policy": "same-origin", "cross-origin-resource-policy": "same-origin"}
+    "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'",
+    "x-content-type-options": "nosniff",
+    "referrer-policy": "same-origin",
+    "cache-control": "no-store",
+    "cross-origin-opener-policy": "same-origin",
+    "cross-origin-resource-policy": "same-origin",
+}
 """Added to every response that does not set them itself."""
 _HEADER_LINE = re.compile(r"[a-z0-9-]+: [\x20-\x7e]*")
 _FRAMING = frozenset({"content-length", "transfer-encoding", "connection"})
@@ -67,13 +71,26 @@ def encode_head(status: int, headers: Headers, framing: list[str]) -> bytes:
     Raises ValueError if a value is not printable ASCII, so that text of a user can never add a header.
     """
     own = {name.lower(): value for name, value in headers.items()}
-    lines = [f"{name}: {value}" for name, values in own.items() if name not in _FRAMING
-             for value in ([values] if isinstance(values, str) else values)]
+    lines = [
+        f"{name}: {value}"
+        for name, values in own.items()
+        if name not in _FRAMING
+        for value in ([values] if isinstance(values, str) else values)
+    ]
     if not all(map(_HEADER_LINE.fullmatch, lines)):
         raise ValueError("a response header is not printable ASCII")
     defaults = [f"{name}: {value}" for name, value in DEFAULT_HEADERS.items() if name not in own]
-    return "\r\n".join([f"HTTP/1.1 {status} {_PHRASES.get(status, 'Error')}", f"date: {_date(int(time.time()))}",
-                        *lines, *framing, *defaults, "", ""]).encode()
+    return "\r\n".join(
+        [
+            f"HTTP/1.1 {status} {_PHRASES.get(status, 'Error')}",
+            f"date: {_date(int(time.time()))}",
+            *lines,
+            *framing,
+            *defaults,
+            "",
+            "",
+        ]
+    ).encode()
 
 
 @lru_cache(1)

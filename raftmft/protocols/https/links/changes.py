@@ -68,10 +68,12 @@ class NewLimit:
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes that change a link."""
-    return [_route(site, "extend", "Extend a link", Extension),
-            _route(site, "resend", "Mail a link to a recipient again", Resending),
-            _route(site, "recipients", "Add recipients to a link, or correct an address", NewRecipients),
-            _route(site, "limit", "Change the download limit per recipient", NewLimit)]
+    return [
+        _route(site, "extend", "Extend a link", Extension),
+        _route(site, "resend", "Mail a link to a recipient again", Resending),
+        _route(site, "recipients", "Add recipients to a link, or correct an address", NewRecipients),
+        _route(site, "limit", "Change the download limit per recipient", NewLimit),
+    ]
 
 
 def _route(site: Site, name: str, summary: str, body: type[Extension | Resending | NewRecipients | NewLimit]) -> Route:
@@ -83,6 +85,16 @@ def _route(site: Site, name: str, summary: str, body: type[Extension | Resending
 
         return await site.access.serve(request, change)
 
-    return Route("POST", f"/api/links/{{id}}/{name}", serve, openapi.operation(
-        summary, {204: "The link is changed.", 409: "The change is not possible now.", 413: "The body is too large."},
-        description=body.__doc__ or "", parameters=[_ID], body=body, tags=["Links"]))
+    return Route(
+        "POST",
+        f"/api/links/{{id}}/{name}",
+        serve,
+        openapi.operation(
+            summary,
+            {204: "The link is changed.", 409: "The change is not possible now.", 413: "The body is too large."},
+            description=body.__doc__ or "",
+            parameters=[_ID],
+            body=body,
+            tags=["Links"],
+        ),
+    )

@@ -16,17 +16,32 @@ _DELETED = "The files are deleted permanently, or will be when their legal hold 
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes."""
+
     def route(path: str, noun: str, summary: str, conflict: str) -> Route:
         async def delete(request: Request) -> Response:
             return await site.access.serve(request, partial(_delete, site, noun, request.params["id"]))
 
-        return Route("DELETE", path, delete, openapi.operation(
-            summary, {204: _DELETED, 409: conflict}, tags=["Links"],
-            parameters=[openapi.parameter("id", "path", f"The {noun}'s id.", openapi.INTEGER)]))
+        return Route(
+            "DELETE",
+            path,
+            delete,
+            openapi.operation(
+                summary,
+                {204: _DELETED, 409: conflict},
+                tags=["Links"],
+                parameters=[openapi.parameter("id", "path", f"The {noun}'s id.", openapi.INTEGER)],
+            ),
+        )
 
-    return [route("/api/drafts/{id}", "draft", "Delete a draft", "The draft was already sent."),
-            route("/api/links/{id}/files", "link", "Revoke a private link, and delete its files",
-                  "The cluster is still being upgraded.")]
+    return [
+        route("/api/drafts/{id}", "draft", "Delete a draft", "The draft was already sent."),
+        route(
+            "/api/links/{id}/files",
+            "link",
+            "Revoke a private link, and delete its files",
+            "The cluster is still being upgraded.",
+        ),
+    ]
 
 
 async def _delete(site: Site, noun: str, number: str, files: FileSession) -> Response:

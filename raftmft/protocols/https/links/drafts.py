@@ -32,6 +32,7 @@ class NewDraft(NewLink):
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes that create and list drafts."""
+
     async def create(request: Request) -> Response:
         return await site.access.serve(request, partial(_create, site, request))
 
@@ -40,17 +41,38 @@ def routes(site: Site) -> list[Route]:
 
     operation = partial(openapi.operation, tags=["Links"])
     return [
-        Route("GET", "/api/drafts", show, operation("List your drafts", {200: openapi.answer(
-            "The drafts that have not been sent, oldest first.", object_of(drafts=array_of(_DRAFT)))})),
-        Route("POST", "/api/drafts", create, operation(
-            "Check a sending, and create a private directory for its files", body=NewDraft,
-            description="Takes the body of POST /api/links without path, href and names, and makes the same checks. "
-                        "size and files are the bytes and the number of the files that are still to be uploaded. With "
-                        "draft, it only checks again. The terms are not stored: upload below href, and then repeat "
-                        "them in POST /api/links, with draft.",
-            responses={201: openapi.answer("The draft.", _DRAFT),
-                       409: "Mail is not set up, or the draft was already sent.", 413: "The body is too large.",
-                       507: "The files would exceed your quota."})),
+        Route(
+            "GET",
+            "/api/drafts",
+            show,
+            operation(
+                "List your drafts",
+                {
+                    200: openapi.answer(
+                        "The drafts that have not been sent, oldest first.", object_of(drafts=array_of(_DRAFT))
+                    )
+                },
+            ),
+        ),
+        Route(
+            "POST",
+            "/api/drafts",
+            create,
+            operation(
+                "Check a sending, and create a private directory for its files",
+                body=NewDraft,
+                description="Takes the body of POST /api/links without path, href and names, and makes the same checks. "
+                "size and files are the bytes and the number of the files that are still to be uploaded. With "
+                "draft, it only checks again. The terms are not stored: upload below href, and then repeat "
+                "them in POST /api/links, with draft.",
+                responses={
+                    201: openapi.answer("The draft.", _DRAFT),
+                    409: "Mail is not set up, or the draft was already sent.",
+                    413: "The body is too large.",
+                    507: "The files would exceed your quota.",
+                },
+            ),
+        ),
     ]
 
 

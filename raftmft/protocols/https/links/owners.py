@@ -28,20 +28,44 @@ from raftmft.wire.worker.drafts import SendDraft
 from raftmft.wire.worker.message import Request as NodeRequest
 
 _KIND = {**TEXT, "enum": [SHARE, REQUEST]}
-_RECIPIENT = object_of(email=TEXT, mail={**TEXT, "enum": ["waiting", "sent", "failed"]}, withdrawn=BOOLEAN,
-                       files=INTEGER, downloads=INTEGER, last_used=nullable(TIME))
+_RECIPIENT = object_of(
+    email=TEXT,
+    mail={**TEXT, "enum": ["waiting", "sent", "failed"]},
+    withdrawn=BOOLEAN,
+    files=INTEGER,
+    downloads=INTEGER,
+    last_used=nullable(TIME),
+)
 _USE = object_of(time=TIME, email=nullable(TEXT), name=nullable(TEXT), path=TEXT, size=INTEGER)
-_LINK = {"id": INTEGER, "kind": _KIND, "path": TEXT, "href": TEXT, "type": {**TEXT, "enum": ["file", "directory"]},
-         "created": TIME, "expires": TIME, "has_password": BOOLEAN, "emails": array_of(TEXT),
-         "max_downloads": nullable(INTEGER), "downloads": INTEGER, "uploads": INTEGER, "last_used": nullable(TIME),
-         "max_downloads_per_recipient": nullable(INTEGER),
-         "ended": nullable(TIME), "end_reason": {**nullable(TEXT), "description": f"One of {', '.join(END_REASONS)}."},
-         "problem": {**nullable(TEXT), "description": "Why the link does not work at the moment."},
-         "warnings": {**array_of(TEXT), "description": "Why the link may not work for a visitor from outside."},
-         "recipients": array_of(_RECIPIENT), "selected": INTEGER, "names": array_of(TEXT), "notify": BOOLEAN,
-         "max_bytes": nullable(INTEGER), "used_bytes": INTEGER, "private": BOOLEAN,
-         "content": {**nullable(TEXT), "description": "The files of a private link are stored, held or deleted."},
-         "content_expires": nullable(TIME)}
+_LINK = {
+    "id": INTEGER,
+    "kind": _KIND,
+    "path": TEXT,
+    "href": TEXT,
+    "type": {**TEXT, "enum": ["file", "directory"]},
+    "created": TIME,
+    "expires": TIME,
+    "has_password": BOOLEAN,
+    "emails": array_of(TEXT),
+    "max_downloads": nullable(INTEGER),
+    "downloads": INTEGER,
+    "uploads": INTEGER,
+    "last_used": nullable(TIME),
+    "max_downloads_per_recipient": nullable(INTEGER),
+    "ended": nullable(TIME),
+    "end_reason": {**nullable(TEXT), "description": f"One of {', '.join(END_REASONS)}."},
+    "problem": {**nullable(TEXT), "description": "Why the link does not work at the moment."},
+    "warnings": {**array_of(TEXT), "description": "Why the link may not work for a visitor from outside."},
+    "recipients": array_of(_RECIPIENT),
+    "selected": INTEGER,
+    "names": array_of(TEXT),
+    "notify": BOOLEAN,
+    "max_bytes": nullable(INTEGER),
+    "used_bytes": INTEGER,
+    "private": BOOLEAN,
+    "content": {**nullable(TEXT), "description": "The files of a private link are stored, held or deleted."},
+    "content_expires": nullable(TIME),
+}
 _ID = openapi.parameter("id", "path", "The link's id.", INTEGER)
 
 
@@ -80,6 +104,7 @@ class Withdrawal:
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes below /api/links."""
+
     async def create(request: Request) -> Response:
         return await site.access.serve(request, partial(_create, site, request))
 
@@ -103,49 +128,133 @@ def routes(site: Site) -> list[Route]:
 
     operation = partial(openapi.operation, tags=["Links"])
     return [
-        Route("GET", "/api/links", show, operation("List your links", {200: openapi.answer(
-            "The unexpired links, oldest first, and what a new one may have.",
-            object_of(links=array_of(object_of(**_LINK)), kinds=array_of(_KIND), max_days=INTEGER,
-                      can_send_codes=BOOLEAN, can_mail=BOOLEAN, can_notify=BOOLEAN, can_have_details=BOOLEAN,
-                      required_protection=array_of(TEXT), password_requirements=TEXT, can_send_privately=BOOLEAN))})),
-        Route("POST", "/api/links", create, operation(
-            "Create a share link or a request link", body=NewLink,
-            description="Give path, or the href of a listing. kind is share or request. expires is a time or a "
-                        "duration like 7d. With emails, a visitor needs a code that is sent to one of them. Each of "
-                        "the recipients is mailed a link of their own. names selects entries of a shared folder. "
-                        "Instead of a path, draft sends everything in a draft, and private gives a request link a "
-                        "directory that only you can read. A draft needs recipients, which may be empty.",
-            responses={201: openapi.answer("The link. Its url and token cannot be shown again.",
-                                           object_of(**_LINK, url=TEXT, token=TEXT)),
-                       409: "Mail is not set up, a file awaits inspection, or the draft is incomplete or was sent.",
-                       422: "Inspection has rejected a file of the draft.",
-                       413: "The body is too large."})),
-        Route("GET", "/api/links/{id}", show_one, operation(
-            "Show a link, and who has used it", {200: openapi.answer(
-                "The active or ended link with up to 500 files and 1,000 uses, newest first. The first page has the "
-                "latest uses of every address. With more, there is another page.",
-                object_of(**_LINK, message=nullable(TEXT), uses=array_of(_USE), file_count=INTEGER, more=BOOLEAN,
-                          files=array_of(object_of(path=TEXT, size=INTEGER)), files_truncated=BOOLEAN))},
-            parameters=[_ID, openapi.parameter("page", "query", "The page of files and uses, from 1.", INTEGER)])),
-        Route("GET", "/api/link-history", history, operation(
-            "List or search your ended links",
-            {200: openapi.answer("Up to 50 links, newest first. Continue until next is null, even after an empty page.",
-                                 object_of(links=array_of(object_of(**_LINK)), next=nullable(INTEGER))),
-             409: "The cluster is not fully upgraded."}, parameters=[
-                openapi.parameter("q", "query", "A part of an address or of a file's name. Active links match too."),
-                openapi.parameter("stored", "query", "Only links that still have private files.", BOOLEAN),
-                openapi.parameter("before", "query", "The value of next in the previous response.", INTEGER)])),
-        Route("POST", "/api/links/{id}/withdraw", withdraw, operation(
-            "Withdraw a link from one recipient",
-            {204: "The recipient's link has stopped working.", 413: "The body is too large."}, parameters=[_ID],
-            body=Withdrawal)),
-        Route("DELETE", "/api/links/{id}", revoke, operation(
-            "Revoke a link", {204: "The link has stopped working, and its transfers are cut."}, parameters=[_ID])),
-        Route("GET", "/api/link-readers", readers, operation(
-            "Show who else can read a folder", {200: openapi.answer(
-                "Whether anyone else could read the files of a request there, and a sentence that names them.",
-                object_of(shared=BOOLEAN, text=nullable(TEXT)))},
-            parameters=[openapi.parameter("href", "query", "The folder's href, like /files/inbox.", TEXT)])),
+        Route(
+            "GET",
+            "/api/links",
+            show,
+            operation(
+                "List your links",
+                {
+                    200: openapi.answer(
+                        "The unexpired links, oldest first, and what a new one may have.",
+                        object_of(
+                            links=array_of(object_of(**_LINK)),
+                            kinds=array_of(_KIND),
+                            max_days=INTEGER,
+                            can_send_codes=BOOLEAN,
+                            can_mail=BOOLEAN,
+                            can_notify=BOOLEAN,
+                            can_have_details=BOOLEAN,
+                            required_protection=array_of(TEXT),
+                            password_requirements=TEXT,
+                            can_send_privately=BOOLEAN,
+                        ),
+                    )
+                },
+            ),
+        ),
+        Route(
+            "POST",
+            "/api/links",
+            create,
+            operation(
+                "Create a share link or a request link",
+                body=NewLink,
+                description="Give path, or the href of a listing. kind is share or request. expires is a time or a "
+                "duration like 7d. With emails, a visitor needs a code that is sent to one of them. Each of "
+                "the recipients is mailed a link of their own. names selects entries of a shared folder. "
+                "Instead of a path, draft sends everything in a draft, and private gives a request link a "
+                "directory that only you can read. A draft needs recipients, which may be empty.",
+                responses={
+                    201: openapi.answer(
+                        "The link. Its url and token cannot be shown again.", object_of(**_LINK, url=TEXT, token=TEXT)
+                    ),
+                    409: "Mail is not set up, a file awaits inspection, or the draft is incomplete or was sent.",
+                    422: "Inspection has rejected a file of the draft.",
+                    413: "The body is too large.",
+                },
+            ),
+        ),
+        Route(
+            "GET",
+            "/api/links/{id}",
+            show_one,
+            operation(
+                "Show a link, and who has used it",
+                {
+                    200: openapi.answer(
+                        "The active or ended link with up to 500 files and 1,000 uses, newest first. The first page has the "
+                        "latest uses of every address. With more, there is another page.",
+                        object_of(
+                            **_LINK,
+                            message=nullable(TEXT),
+                            uses=array_of(_USE),
+                            file_count=INTEGER,
+                            more=BOOLEAN,
+                            files=array_of(object_of(path=TEXT, size=INTEGER)),
+                            files_truncated=BOOLEAN,
+                        ),
+                    )
+                },
+                parameters=[_ID, openapi.parameter("page", "query", "The page of files and uses, from 1.", INTEGER)],
+            ),
+        ),
+        Route(
+            "GET",
+            "/api/link-history",
+            history,
+            operation(
+                "List or search your ended links",
+                {
+                    200: openapi.answer(
+                        "Up to 50 links, newest first. Continue until next is null, even after an empty page.",
+                        object_of(links=array_of(object_of(**_LINK)), next=nullable(INTEGER)),
+                    ),
+                    409: "The cluster is not fully upgraded.",
+                },
+                parameters=[
+                    openapi.parameter(
+                        "q", "query", "A part of an address or of a file's name. Active links match too."
+                    ),
+                    openapi.parameter("stored", "query", "Only links that still have private files.", BOOLEAN),
+                    openapi.parameter("before", "query", "The value of next in the previous response.", INTEGER),
+                ],
+            ),
+        ),
+        Route(
+            "POST",
+            "/api/links/{id}/withdraw",
+            withdraw,
+            operation(
+                "Withdraw a link from one recipient",
+                {204: "The recipient's link has stopped working.", 413: "The body is too large."},
+                parameters=[_ID],
+                body=Withdrawal,
+            ),
+        ),
+        Route(
+            "DELETE",
+            "/api/links/{id}",
+            revoke,
+            operation(
+                "Revoke a link", {204: "The link has stopped working, and its transfers are cut."}, parameters=[_ID]
+            ),
+        ),
+        Route(
+            "GET",
+            "/api/link-readers",
+            readers,
+            operation(
+                "Show who else can read a folder",
+                {
+                    200: openapi.answer(
+                        "Whether anyone else could read the files of a request there, and a sentence that names them.",
+                        object_of(shared=BOOLEAN, text=nullable(TEXT)),
+                    )
+                },
+                parameters=[openapi.parameter("href", "query", "The folder's href, like /files/inbox.", TEXT)],
+            ),
+        ),
     ]
 
 
@@ -154,11 +263,16 @@ async def _create(site: Site, request: Request, files: FileSession) -> Response:
     is_private = body.private or body.draft is not None
     link = await creation_of(body, request, files, is_private=is_private)
     if is_private and (body.kind == SHARE) != (body.draft is not None):
-        raise HttpError(400, "a private share link needs a draft from POST /api/drafts, and a request link takes none",
-                        "invalid")
+        raise HttpError(
+            400, "a private share link needs a draft from POST /api/drafts, and a request link takes none", "invalid"
+        )
     if body.draft is not None and body.recipients is None:
-        raise HttpError(400, "a draft does not store its recipients, password or other terms; repeat them here, with "
-                             "recipients as [] to mail nobody", "invalid")
+        raise HttpError(
+            400,
+            "a draft does not store its recipients, password or other terms; repeat them here, with "
+            "recipients as [] to mail nobody",
+            "invalid",
+        )
     created = await (ask_about_draft(site, SendDraft(link, body.draft or 0)) if is_private else site.ask(link))
     url = f"{created.public_url or request.origin}/s/{created.token}"
     return json_response({**_shown(created.link), "url": url, "token": created.token}, 201)
@@ -196,37 +310,79 @@ async def creation_of(body: NewLink, request: Request, files: FileSession, *, is
     if body.require_code and not (recipients or body.emails):
         raise HttpError(400, "a code needs recipients to whom it can be sent", "invalid")
     names = [unquote_to_bytes(name) if body.href else name.encode() for name in body.names or ()]
-    details = m.LinkDetails(body.message or "", body.show_sender, body.notify, body.ask_name, body.max_bytes or 0,
-                            recipient_limit_of(body.max_downloads_per_recipient))
+    details = m.LinkDetails(
+        body.message or "",
+        body.show_sender,
+        body.notify,
+        body.ask_name,
+        body.max_bytes or 0,
+        recipient_limit_of(body.max_downloads_per_recipient),
+    )
     path = () if is_private else await files.resolve(_path_of(body))
     return m.CreateLink(
-        files.user.id, body.kind, path, body.expires or "", body.password or "",
-        body.emails or [], body.max_downloads or 0, request.origin, recipients, body.require_code, names, details)
+        files.user.id,
+        body.kind,
+        path,
+        body.expires or "",
+        body.password or "",
+        body.emails or [],
+        body.max_downloads or 0,
+        request.origin,
+        recipients,
+        body.require_code,
+        names,
+        details,
+    )
 
 
 async def _list(site: Site, request: Request, files: FileSession) -> Response:
     own = await site.ask(m.ListLinks(files.user.id, request.origin))
-    return json_response({"links": [_shown(link) for link in own.links], "kinds": own.kinds, "max_days": own.max_days,
-                          "can_send_codes": own.can_send_codes, "can_mail": own.can_mail, "can_notify": own.can_notify,
-                          "can_have_details": own.can_have_details, "required_protection": own.protections,
-                          "password_requirements": own.password_requirements,
-                          "can_send_privately": own.can_send_privately})
+    return json_response(
+        {
+            "links": [_shown(link) for link in own.links],
+            "kinds": own.kinds,
+            "max_days": own.max_days,
+            "can_send_codes": own.can_send_codes,
+            "can_mail": own.can_mail,
+            "can_notify": own.can_notify,
+            "can_have_details": own.can_have_details,
+            "required_protection": own.protections,
+            "password_requirements": own.password_requirements,
+            "can_send_privately": own.can_send_privately,
+        }
+    )
 
 
 async def _show(site: Site, request: Request, files: FileSession) -> Response:
     page = number(request, "page", 1, 1_000_000) or 1
     used = await site.ask(m.ShowLink(files.user.id, id_of(request), request.origin, page))
-    return json_response({**_shown(used.link), "message": used.link.details.message or None, "uses": [
-        {"time": iso(use.time_ms), "email": use.email or None, "name": use.name or None, "path": use.path,
-         "size": use.size} for use in used.uses],
-        "files": [{"path": path, "size": size} for path, size in used.files], "file_count": used.file_count,
-        "files_truncated": used.is_truncated, "more": used.has_more})
+    return json_response(
+        {
+            **_shown(used.link),
+            "message": used.link.details.message or None,
+            "uses": [
+                {
+                    "time": iso(use.time_ms),
+                    "email": use.email or None,
+                    "name": use.name or None,
+                    "path": use.path,
+                    "size": use.size,
+                }
+                for use in used.uses
+            ],
+            "files": [{"path": path, "size": size} for path, size in used.files],
+            "file_count": used.file_count,
+            "files_truncated": used.is_truncated,
+            "more": used.has_more,
+        }
+    )
 
 
 async def _history(site: Site, request: Request, files: FileSession) -> Response:
     text = text_of(request.query.get("q", "").encode("utf-8", "surrogateescape"))
-    ended = await site.ask(m.ListEndedLinks(
-        files.user.id, text, number(request, "before", 1, 10**18 - 1) or 0, flag(request, "stored")))
+    ended = await site.ask(
+        m.ListEndedLinks(files.user.id, text, number(request, "before", 1, 10**18 - 1) or 0, flag(request, "stored"))
+    )
     return json_response({"links": [_shown(link) for link in ended.links], "next": ended.next})
 
 
@@ -279,17 +435,43 @@ def _path_of(body: NewLink) -> bytes:
 
 def _shown(link: m.OwnLink) -> dict[str, Any]:
     path = path_bytes(link.path)
-    return {"id": link.id, "kind": link.kind, "path": text_of(path), "href": f"/files{quote_from_bytes(path)}",
-            "type": "file" if link.is_file else "directory", "created": iso(link.created_ms),
-            "ended": iso_or_none(link.ended_ms), "end_reason": link.end_reason or None,
-            "expires": iso(link.expires_ms), "has_password": link.has_password, "emails": list(link.emails),
-            "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
-            "max_downloads_per_recipient": link.details.max_per_recipient or None,
-            "last_used": iso_or_none(link.used_ms), "problem": link.problem or None, "warnings": link.warnings,
-            "recipients": [{"email": one.email, "mail": one.state, "withdrawn": one.is_withdrawn, "files": one.files,
-                            "mail_problem": one.mail_problem or None,
-                            "downloads": one.downloads,
-                            "last_used": iso_or_none(one.used_ms)} for one in link.recipients],
-            "selected": link.selected, "names": [text_of(name) for name in link.names], "private": link.is_private,
-            "content": link.content or None, "content_expires": iso_or_none(link.content_expires_ms),
-            "notify": link.details.notifies, "max_bytes": link.details.max_bytes or None, "used_bytes": link.used_bytes}
+    return {
+        "id": link.id,
+        "kind": link.kind,
+        "path": text_of(path),
+        "href": f"/files{quote_from_bytes(path)}",
+        "type": "file" if link.is_file else "directory",
+        "created": iso(link.created_ms),
+        "ended": iso_or_none(link.ended_ms),
+        "end_reason": link.end_reason or None,
+        "expires": iso(link.expires_ms),
+        "has_password": link.has_password,
+        "emails": list(link.emails),
+        "max_downloads": link.max_downloads or None,
+        "downloads": link.downloads,
+        "uploads": link.uploads,
+        "max_downloads_per_recipient": link.details.max_per_recipient or None,
+        "last_used": iso_or_none(link.used_ms),
+        "problem": link.problem or None,
+        "warnings": link.warnings,
+        "recipients": [
+            {
+                "email": one.email,
+                "mail": one.state,
+                "withdrawn": one.is_withdrawn,
+                "files": one.files,
+                "mail_problem": one.mail_problem or None,
+                "downloads": one.downloads,
+                "last_used": iso_or_none(one.used_ms),
+            }
+            for one in link.recipients
+        ],
+        "selected": link.selected,
+        "names": [text_of(name) for name in link.names],
+        "private": link.is_private,
+        "content": link.content or None,
+        "content_expires": iso_or_none(link.content_expires_ms),
+        "notify": link.details.notifies,
+        "max_bytes": link.details.max_bytes or None,
+        "used_bytes": link.used_bytes,
+    }

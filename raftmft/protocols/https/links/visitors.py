@@ -76,14 +76,16 @@ def routes(site: Site) -> list[Route]:
     visitors = _Visitors(site)
     get, get_zip = (partial(visitors.serve, SHARE, handler=handler) for handler in (downloads.get, zips.get_zip))
     return [
-        Route("GET", PREFIX, _page), Route("GET", f"{PREFIX}/", _page),
+        Route("GET", PREFIX, _page),
+        Route("GET", f"{PREFIX}/", _page),
         Route("GET", f"{PREFIX}/info", visitors.describe, operations.INFO),
         Route("POST", f"{PREFIX}/code", visitors.send_code, operations.send_code(CodeWanted)),
         Route("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
         Route("GET", f"{PREFIX}/files{{path}}", get, operations.GET),
         Route("PUT", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.PUT),
         Route("POST", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.POST),
-        Route("GET", f"{PREFIX}/zip", get_zip, operations.ZIP), Route("POST", f"{PREFIX}/zip", get_zip),
+        Route("GET", f"{PREFIX}/zip", get_zip, operations.ZIP),
+        Route("POST", f"{PREFIX}/zip", get_zip),
         *tus.mount(PREFIX, partial(visitors.serve, REQUEST)),
     ]
 
@@ -102,14 +104,24 @@ class _Visitors:
         about = {"locked": not link.secret, "needs_password": link.needs_password, "needs_code": link.needs_code}
         if not link.secret:
             return json_response(about | ({"knows_email": True} if link.is_personal else {}))
-        return json_response({
-            **about, "kind": link.kind, "name": text_of(link.path[-1]) if link.path and not link.is_selection else "",
-            "sender": link.sender and {"name": link.sender[0], "email": link.sender[1] or None},
-            "message": link.message or None, "needs_name": link.asks_name, "bytes_left": link.bytes_left,
-            "type": "directory" if link.file_size is None else "file", "size": link.file_size,
-            "max_downloads_per_recipient": link.max_per_recipient or None,
-            "used_up_files": [text_of(path) for path in link.used_up_files],
-            "expires": iso(link.expires_ms), "downloads_left": link.downloads_left, "may_repeat": link.may_repeat})
+        return json_response(
+            {
+                **about,
+                "kind": link.kind,
+                "name": text_of(link.path[-1]) if link.path and not link.is_selection else "",
+                "sender": link.sender and {"name": link.sender[0], "email": link.sender[1] or None},
+                "message": link.message or None,
+                "needs_name": link.asks_name,
+                "bytes_left": link.bytes_left,
+                "type": "directory" if link.file_size is None else "file",
+                "size": link.file_size,
+                "max_downloads_per_recipient": link.max_per_recipient or None,
+                "used_up_files": [text_of(path) for path in link.used_up_files],
+                "expires": iso(link.expires_ms),
+                "downloads_left": link.downloads_left,
+                "may_repeat": link.may_repeat,
+            }
+        )
 
     async def send_code(self, request: Request) -> Response:
         """Asks for a code. The answer is the same for every address."""
@@ -125,32 +137,48 @@ class _Visitors:
         body, token = await request.json(Unlocking), request.params["token"]
         with _for_visitor():
             proof = await self._site.ask(
-                m.UnlockLink(token, request.client.address, body.password, body.email, body.code))
-        return Response(204, headers={"set-cookie": f"{PROOF_COOKIE}={proof}; Path=/s/{token}; Secure; HttpOnly; "
-                                                    f"SameSite=Strict; Max-Age={m.PROOF_LIFETIME_S}"})
+                m.UnlockLink(token, request.client.address, body.password, body.email, body.code)
+            )
+        return Response(
+            204,
+            headers={
+                "set-cookie": f"{PROOF_COOKIE}={proof}; Path=/s/{token}; Secure; HttpOnly; "
+                f"SameSite=Strict; Max-Age={m.PROOF_LIFETIME_S}"
+            },
+        )
 
     async def serve(self, kind: str, request: Request, handler: ScopedHandler) -> Response | None:
         """Runs a handler for the visitor of an unlocked link of this kind."""
         _check_origin(request)
         link = await self._open(request)
         if not link.secret:
-            raise _locked(request, "this link needs a one-time code; open it in a browser" if link.needs_code else
-                          "this link needs its password; open it in a browser, or use curl -u :PASSWORD",
-                          offers_basic=not link.needs_code)
+            raise _locked(
+                request,
+                "this link needs a one-time code; open it in a browser"
+                if link.needs_code
+                else "this link needs its password; open it in a browser, or use curl -u :PASSWORD",
+                offers_basic=not link.needs_code,
+            )
         if link.kind != kind:
-            raise HttpError(403, f"this link is only for {'downloads' if link.kind == SHARE else 'uploads'}",
-                            "permission")
+            raise HttpError(
+                403, f"this link is only for {'downloads' if link.kind == SHARE else 'uploads'}", "permission"
+            )
         if link.asks_name and not _visitor_name(request):
-            raise HttpError(400, "this link needs your name; open it in a browser, or send the header "
-                                 "X-Uploader-Name", "name_required")
+            raise HttpError(
+                400,
+                "this link needs your name; open it in a browser, or send the header X-Uploader-Name",
+                "name_required",
+            )
         if link.file_size is not None and request.rest[1:] == link.path[-1]:  # lets curl -O choose the right name
             request.rest = b"/"
         with _for_visitor():
-            return await self._site.access.serve(request, partial(self._run, request, link, handler),
-                                                 Credential(https_logins.LINK, "", link.secret))
+            return await self._site.access.serve(
+                request, partial(self._run, request, link, handler), Credential(https_logins.LINK, "", link.secret)
+            )
 
-    async def _run(self, request: Request, link: m.OpenedLink, handler: ScopedHandler,
-                   files: FileSession) -> Response | None:
+    async def _run(
+        self, request: Request, link: m.OpenedLink, handler: ScopedHandler, files: FileSession
+    ) -> Response | None:
         admitted: list[tuple[m.CountedDownload, tuple[int, int] | None]] = []
 
         async def count(path: bytes, span: tuple[int, int] | None) -> None:
@@ -165,8 +193,17 @@ class _Visitors:
             return dict.fromkeys(await self._used_up(files, admitted[0][0].download, directory, paths), OWN_USED_UP)
 
         try:
-            return await handler(request, Scope(files, path_bytes(link.path), f"/s/{request.params['token']}", count,
-                                                link.identity, count_archive if link.max_per_recipient else None))
+            return await handler(
+                request,
+                Scope(
+                    files,
+                    path_bytes(link.path),
+                    f"/s/{request.params['token']}",
+                    count,
+                    link.identity,
+                    count_archive if link.max_per_recipient else None,
+                ),
+            )
         finally:
             is_delivered = request.reply is not None and request.reply.was_delivered
             for counted, span in admitted:
@@ -182,9 +219,10 @@ class _Visitors:
         used_up: list[Path] = []
         step = max(1, min(MAX_FILES_AT_ONCE, MAX_NAMES_AT_ONCE // max(map(len, paths), default=1)))
         for start in range(0, len(paths), step):
-            batch = paths[start:start + step]
-            positions = await self._site.ask(m.CountArchived(
-                files.user.id, download, batch, None if start or download else directory))
+            batch = paths[start : start + step]
+            positions = await self._site.ask(
+                m.CountArchived(files.user.id, download, batch, None if start or download else directory)
+            )
             used_up += [batch[position] for position in positions]
             if not download and len(positions) < len(batch):
                 break
@@ -197,10 +235,18 @@ class _Visitors:
         basic = parse_authorization(header) if header.lower().startswith("basic ") else None
         try:
             with _for_visitor():
-                link = await self._site.ask(m.OpenLink(
-                    request.params["token"], request.client.address, request.cookie(PROOF_COOKIE),
-                    basic.secret if basic else "", _visitor_cookie(request), request.client.software,
-                    _visitor_name(request), is_detailed))
+                link = await self._site.ask(
+                    m.OpenLink(
+                        request.params["token"],
+                        request.client.address,
+                        request.cookie(PROOF_COOKIE),
+                        basic.secret if basic else "",
+                        _visitor_cookie(request),
+                        request.client.software,
+                        _visitor_name(request),
+                        is_detailed,
+                    )
+                )
         except HttpError as error:
             if error.code != m.WRONG_GUESS:
                 raise
@@ -233,15 +279,18 @@ def _set_visitor_cookie(request: Request, cookie: str) -> None:
     """With SameSite=Strict, a visitor who follows the link from webmail a second time would become a new one."""
     token = request.params["token"]
     if cookie and _HEXADECIMAL.fullmatch(token):
-        request.reply_headers["set-cookie"] = (f"{VISITOR_COOKIE}={cookie}; Path=/s/{token}; Secure; HttpOnly; "
-                                               f"SameSite=Lax; Max-Age={VISITOR_COOKIE_LIFETIME_S}")
+        request.reply_headers["set-cookie"] = (
+            f"{VISITOR_COOKIE}={cookie}; Path=/s/{token}; Secure; HttpOnly; "
+            f"SameSite=Lax; Max-Age={VISITOR_COOKIE_LIFETIME_S}"
+        )
 
 
 async def _put(request: Request, scope: Scope) -> Response:
     """Every upload of a visitor creates a new file, whose name the visitor does not learn."""
     response = await uploads.put(request, scope, is_visitor=True)
-    return json_response({"name": text_of(request.rest.lstrip(b"/")), "pending": response.status == 202},
-                         response.status)
+    return json_response(
+        {"name": text_of(request.rest.lstrip(b"/")), "pending": response.status == 202}, response.status
+    )
 
 
 def _check_origin(request: Request) -> None:
@@ -257,8 +306,9 @@ def _check_not_speculative(request: Request) -> None:
     A browser discards a refused prefetch, and asks again when the link is opened.
     """
     if any(request.headers.get(name, "").lower().startswith(("prefetch", "preview")) for name in _PURPOSE_HEADERS):
-        raise HttpError(403, "a shared file cannot be prefetched or previewed; open the link to download it",
-                        "permission")
+        raise HttpError(
+            403, "a shared file cannot be prefetched or previewed; open the link to download it", "permission"
+        )
 
 
 def _locked(request: Request, message: str, *, offers_basic: bool) -> HttpError:
@@ -279,8 +329,9 @@ def _for_visitor() -> Iterator[None]:
             raise HttpError(503, str(refusal), "unavailable") from None
         if refusal.code == Code.QUOTA:
             amounts = "".join(re.findall(r": at least \d+ bytes are needed and \d+ are free", str(refusal)))
-            raise HttpError(507, f"the recipient has no space for this file{amounts}; tell the sender of the link",
-                            "quota") from None
+            raise HttpError(
+                507, f"the recipient has no space for this file{amounts}; tell the sender of the link", "quota"
+            ) from None
         if str(refusal) in (USED_UP, OWN_USED_UP):
             raise HttpError(410, str(refusal), "used_up") from None
         if str(refusal) == RECIPIENTS_ONLY:

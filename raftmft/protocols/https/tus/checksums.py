@@ -40,8 +40,11 @@ def added_to(metadata: str, checksums: list[Checksum]) -> str:
         text = ",".join(sorted({f"{one.algorithm} {one.value.hex()}" for one in checksums}))
         metadata += _SEPARATOR + base64.b64encode(text.encode()).decode()
     if len(metadata) > MAX_METADATA_CHARS:
-        raise HttpError(400, f"Upload-Metadata and the file's checksums may have at most {MAX_METADATA_CHARS} "
-                             "characters together", "invalid")
+        raise HttpError(
+            400,
+            f"Upload-Metadata and the file's checksums may have at most {MAX_METADATA_CHARS} characters together",
+            "invalid",
+        )
     return metadata
 
 

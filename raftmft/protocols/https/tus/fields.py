@@ -82,8 +82,10 @@ def check_position(headers: Mapping[str, str], offset: int) -> None:
     """Refuses a body that would be written at `offset`, if a header places it elsewhere."""
     span = headers.get("content-range")
     if number(headers, "Upload-Offset") not in (None, offset) or (span and not span.startswith(f"bytes {offset}-")):
-        raise _invalid(f"this body would be written at offset {offset}; to continue an upload, send PATCH with "
-                       "Upload-Offset and without Content-Range")
+        raise _invalid(
+            f"this body would be written at offset {offset}; to continue an upload, send PATCH with "
+            "Upload-Offset and without Content-Range"
+        )
 
 
 def initial_length(headers: Mapping[str, str]) -> int | None:

@@ -48,10 +48,17 @@ async def create(request: Request, scope: Scope) -> Response:
         raise
     upload_id = secrets.token_hex(ID_BYTES)
     if target.idempotency_key:
-        upload_id = hashlib.blake2b(f"{length} {metadata}".encode(), key=scope.visitor.encode(),
-                                    digest_size=ID_BYTES).hexdigest()
-    spec = ResumableSpec(_key_of(upload_id), await scope.files.resolve(scope.path(target.path)), length,
-                         target.overwrite, target.mtime, metadata)
+        upload_id = hashlib.blake2b(
+            f"{length} {metadata}".encode(), key=scope.visitor.encode(), digest_size=ID_BYTES
+        ).hexdigest()
+    spec = ResumableSpec(
+        _key_of(upload_id),
+        await scope.files.resolve(scope.path(target.path)),
+        length,
+        target.overwrite,
+        target.mtime,
+        metadata,
+    )
     if target.sent_name and not scope.base:  # a link numbers its files itself
         await note_sent_name(scope.files, scope.path(target.path), target.sent_name)
     uploads, received = _uploads(scope), bytearray()
@@ -104,8 +111,12 @@ async def append(request: Request, scope: Scope) -> Response:
     elif stated := body.unmatched():
         verified = checksums.stored_in((await uploads.query(key)).metadata)
         if any(one not in verified for one in stated):
-            raise HttpError(400, "the upload is already complete, so this checksum was not verified; send it with the "
-                                 "POST or with the last bytes", "invalid")
+            raise HttpError(
+                400,
+                "the upload is already complete, so this checksum was not verified; send it with the "
+                "POST or with the last bytes",
+                "invalid",
+            )
     return Response(204, headers=_headers(result))
 
 
@@ -153,8 +164,9 @@ def _recorded(error: Exception) -> Exception:
     return FileError(Reason.INVALID, str(error)) if isinstance(error, HttpError) else error
 
 
-async def _receive(request: Request, body: HashedBody, writer: Writer, offset: int, received: bytearray, *,
-                   is_known: bool) -> Progress:
+async def _receive(
+    request: Request, body: HashedBody, writer: Writer, offset: int, received: bytearray, *, is_known: bool
+) -> Progress:
     """Writes a body that belongs at `offset` and begins with `received`, and ends the writer.
 
     After a repeated POST, the upload already has the beginning of the body, which is skipped. If the body is cut, the
@@ -169,7 +181,7 @@ async def _receive(request: Request, body: HashedBody, writer: Writer, offset: i
         piece = memoryview(received) or await body.read()
         while piece:
             _check_fits(offset + len(piece), writer.length)
-            await writer.write(piece[writer.offset - offset:])
+            await writer.write(piece[writer.offset - offset :])
             offset += len(piece)
             piece = await body.read()
     except (BodyCut, HttpError, *FILE_ERRORS) as error:

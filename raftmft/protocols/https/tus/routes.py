@@ -29,31 +29,50 @@ Serve = Callable[[Request, ScopedHandler], Awaitable[Response | None]]
 """Authenticates a request, and returns the result of calling the handler with the request's scope."""
 
 _OF_UPLOAD: dict[str, ScopedHandler] = {
-    "HEAD": handlers.describe, "PATCH": handlers.append, "DELETE": handlers.terminate}
+    "HEAD": handlers.describe,
+    "PATCH": handlers.append,
+    "DELETE": handlers.terminate,
+}
 
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes at /uploads, for users."""
+
     async def serve(request: Request, handler: ScopedHandler) -> Response | None:
         return await site.access.serve(request, lambda files: handler(request, Scope(files)))
 
     described = _operations()
-    return [Route(route.method, route.pattern, route.handler, described.get((route.method, route.pattern)))
-            for route in mount("", serve)]
+    return [
+        Route(route.method, route.pattern, route.handler, described.get((route.method, route.pattern)))
+        for route in mount("", serve)
+    ]
 
 
 def mount(prefix: str, serve: Serve) -> list[Route]:
     """Returns the routes at `prefix`/uploads. The prefix may have parameters, but none that is named "id"."""
     collection, upload = f"{prefix}/uploads", f"{prefix}/uploads/{{id}}"
-    return [Route("OPTIONS", collection, _options), Route("OPTIONS", upload, _options),
-            *(Route("POST", pattern, partial(_handle, serve, {"POST": handlers.create}))
-              for pattern in (collection, f"{collection}/")),
-            *(Route(method, upload, partial(_handle, serve, _OF_UPLOAD)) for method in (*_OF_UPLOAD, "POST"))]
+    return [
+        Route("OPTIONS", collection, _options),
+        Route("OPTIONS", upload, _options),
+        *(
+            Route("POST", pattern, partial(_handle, serve, {"POST": handlers.create}))
+            for pattern in (collection, f"{collection}/")
+        ),
+        *(Route(method, upload, partial(_handle, serve, _OF_UPLOAD)) for method in (*_OF_UPLOAD, "POST")),
+    ]
 
 
 async def _options(_: Request) -> Response:
-    return Response(204, headers={"tus-resumable": VERSION, "tus-version": VERSION, "tus-extension": EXTENSIONS,
-                                  "tus-max-size": str(MAX_FILE_SIZE), "tus-checksum-algorithm": ",".join(ALGORITHMS)})
+    return Response(
+        204,
+        headers={
+            "tus-resumable": VERSION,
+            "tus-version": VERSION,
+            "tus-extension": EXTENSIONS,
+            "tus-max-size": str(MAX_FILE_SIZE),
+            "tus-checksum-algorithm": ",".join(ALGORITHMS),
+        },
+    )
 
 
 async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Request) -> Response | None:
@@ -79,8 +98,12 @@ async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Re
 
 async def _in_version(handler: ScopedHandler, request: Request, scope: Scope) -> Response | None:
     if request.headers.get("tus-resumable") != VERSION:
-        raise HttpError(412, f"this address speaks tus; send the header Tus-Resumable: {VERSION}", "invalid",
-                        {"tus-version": VERSION})
+        raise HttpError(
+            412,
+            f"this address speaks tus; send the header Tus-Resumable: {VERSION}",
+            "invalid",
+            {"tus-version": VERSION},
+        )
     return await handler(request, scope)
 
 
@@ -90,8 +113,12 @@ def _http_error(error: Exception) -> HttpError:
     if is_out_of_step(error):
         return HttpError(409, str(error), "wrong_offset")
     if is_content_missing(error):  # The upload is kept, because a member or a disk that has the bytes may return.
-        return HttpError(500, "the server cannot read the part of this file that it received earlier; try again later, "
-                              "or cancel the upload and send the file again", "content_missing")
+        return HttpError(
+            500,
+            "the server cannot read the part of this file that it received earlier; try again later, "
+            "or cancel the upload and send the file again",
+            "content_missing",
+        )
     return http_error(error)
 
 
@@ -103,47 +130,86 @@ def _refusal(method: str, error: HttpError, *, may_succeed_later: bool) -> Respo
 
 def _operations() -> dict[tuple[str, str], openapi.Json]:
     header, size = partial(openapi.parameter, where="header"), {**openapi.INTEGER, "minimum": 0}
-    version = header("Tus-Resumable", description="The protocol version.", schema={**openapi.TEXT, "enum": [VERSION]},
-                     is_required=True)
+    version = header(
+        "Tus-Resumable",
+        description="The protocol version.",
+        schema={**openapi.TEXT, "enum": [VERSION]},
+        is_required=True,
+    )
     upload = [openapi.parameter("id", "path", "The last segment of the upload's Location."), version]
     body = {"required": False, "content": {handlers.CONTENT_TYPE: {"schema": openapi.BINARY}}}
     checksum = header("Upload-Checksum", description="An algorithm, a space, and the digest of the body in Base64.")
     wrong_version = {412: "Tus-Resumable is missing or not supported."}
-    of_content = {**wrong_version, 413: "The body exceeds the upload's length, or the file exceeds a size limit.",
-                  415: f"The Content-Type is not {handlers.CONTENT_TYPE}, or the body is encoded.",
-                  422: "An inspection has refused the file.", 460: "The body or the file does not match its checksum.",
-                  507: "The quota or the storage is full."}
+    of_content = {
+        **wrong_version,
+        413: "The body exceeds the upload's length, or the file exceeds a size limit.",
+        415: f"The Content-Type is not {handlers.CONTENT_TYPE}, or the body is encoded.",
+        422: "An inspection has refused the file.",
+        460: "The body or the file does not match its checksum.",
+        507: "The quota or the storage is full.",
+    }
     operation = partial(openapi.operation, tags=["Resumable uploads"])
     return {
         ("OPTIONS", "/uploads"): operation(
             "Show the supported version and extensions of tus",
-            {204: "See Tus-Version, Tus-Extension, Tus-Checksum-Algorithm and Tus-Max-Size."}, security=[]),
+            {204: "See Tus-Version, Tus-Extension, Tus-Checksum-Algorithm and Tus-Max-Size."},
+            security=[],
+        ),
         ("POST", "/uploads"): operation(
-            "Create a resumable upload", body=body,
-            responses={201: "Location is the upload's address, and Upload-Offset counts the bytes that are stored.",
-                       409: "The name is a directory, or it exists and overwrite is false.", **of_content},
+            "Create a resumable upload",
+            body=body,
+            responses={
+                201: "Location is the upload's address, and Upload-Offset counts the bytes that are stored.",
+                409: "The name is a directory, or it exists and overwrite is false.",
+                **of_content,
+            },
             parameters=[
-                version, header("Upload-Length", description="The size of the file.", schema=size),
-                checksum, header("Repr-Digest", description="The digest of the whole file, as `sha-256=:BASE64:`."),
-                header("Upload-Defer-Length", description="Replaces Upload-Length if the size is not known yet.",
-                       schema={**openapi.TEXT, "enum": ["1"]}),
-                header("Upload-Metadata", is_required=True, schema={**openapi.TEXT, "examples": ["path L2EudHh0"]},
-                       description="Keys with values in Base64: path or filename, and optionally overwrite, mtime, "
-                                   "checksum, numbered and idempotency_key.")]),
+                version,
+                header("Upload-Length", description="The size of the file.", schema=size),
+                checksum,
+                header("Repr-Digest", description="The digest of the whole file, as `sha-256=:BASE64:`."),
+                header(
+                    "Upload-Defer-Length",
+                    description="Replaces Upload-Length if the size is not known yet.",
+                    schema={**openapi.TEXT, "enum": ["1"]},
+                ),
+                header(
+                    "Upload-Metadata",
+                    is_required=True,
+                    schema={**openapi.TEXT, "examples": ["path L2EudHh0"]},
+                    description="Keys with values in Base64: path or filename, and optionally overwrite, mtime, "
+                    "checksum, numbered and idempotency_key.",
+                ),
+            ],
+        ),
         ("HEAD", "/uploads/{id}"): operation(
-            "Get the offset from which to continue", parameters=upload,
-            responses={200: "See Upload-Offset. It equals Upload-Length only if the upload is complete.",
-                       409: "The file could not be published under its name.",
-                       423: "The cluster is unavailable. Try again later, and keep the upload.", **of_content}),
+            "Get the offset from which to continue",
+            parameters=upload,
+            responses={
+                200: "See Upload-Offset. It equals Upload-Length only if the upload is complete.",
+                409: "The file could not be published under its name.",
+                423: "The cluster is unavailable. Try again later, and keep the upload.",
+                **of_content,
+            },
+        ),
         ("PATCH", "/uploads/{id}"): operation(
-            "Append to a resumable upload", body=body,
-            responses={204: "The bytes up to Upload-Offset are durable. The last byte has published the file.",
-                       409: "The upload is at another offset, another request has taken it over, or its name exists.",
-                       **of_content},
-            parameters=[*upload, header("Upload-Offset", description="Where the body begins.", schema=size,
-                                        is_required=True), checksum,
-                        header("Upload-Length", description="The size of the file, if it was deferred.", schema=size)]),
+            "Append to a resumable upload",
+            body=body,
+            responses={
+                204: "The bytes up to Upload-Offset are durable. The last byte has published the file.",
+                409: "The upload is at another offset, another request has taken it over, or its name exists.",
+                **of_content,
+            },
+            parameters=[
+                *upload,
+                header("Upload-Offset", description="Where the body begins.", schema=size, is_required=True),
+                checksum,
+                header("Upload-Length", description="The size of the file, if it was deferred.", schema=size),
+            ],
+        ),
         ("DELETE", "/uploads/{id}"): operation(
-            "Cancel a resumable upload", {204: "The upload is gone. A published file remains.", **wrong_version},
-            parameters=upload),
+            "Cancel a resumable upload",
+            {204: "The upload is gone. A published file remains.", **wrong_version},
+            parameters=upload,
+        ),
     }

@@ -19,13 +19,16 @@ from raftmft.files.session import FileSession
 MAX_EXPANDED_BYTES = 2 << 20
 """Limits the total size of a command's paths after expansion. It equals Linux's limit for a command line."""
 
-_PART = re.compile(r"""
+_PART = re.compile(
+    r"""
     (?P<space> [ \t]+ )
   | ' (?P<single> [^']* ) '
   | " (?P<double> (?: [^"\\`$] | \\. | \$(?!\() )* ) "
   | \\ (?P<escaped> . )
   | (?P<plain> [^ \t\n'"\\;&|<>()`]+ )
-""", re.VERBOSE | re.DOTALL)
+""",
+    re.VERBOSE | re.DOTALL,
+)
 _ESCAPED_IN_QUOTES = re.compile(r'\\([$`"\\\n])')
 _LITERAL = re.compile(r"\[([*?[~])\]")
 _OPTIONS = re.compile(r"-[dfpqrtv]+")

@@ -45,8 +45,16 @@ LATEST_S = (1 << 32) - 1
 
 _ENTRY = re.compile(rb"([CD])([0-7]{3,6}) ([0-9]{1,19}) (.*)", re.DOTALL)
 _TIMES = re.compile(rb"T([0-9]{1,19}) [0-9]{1,6} ([0-9]{1,19}) [0-9]{1,6}")
-_REASONS = {Code.NOT_FOUND: ENOENT, Code.NOT_A_DIRECTORY: ENOTDIR, Code.IS_A_DIRECTORY: EISDIR, Code.EXISTS: EEXIST,
-            Code.LOOP: ELOOP, Code.PERMISSION: EACCES, Code.DISABLED: EACCES, Code.READ_ONLY: EACCES}
+_REASONS = {
+    Code.NOT_FOUND: ENOENT,
+    Code.NOT_A_DIRECTORY: ENOTDIR,
+    Code.IS_A_DIRECTORY: EISDIR,
+    Code.EXISTS: EEXIST,
+    Code.LOOP: ELOOP,
+    Code.PERMISSION: EACCES,
+    Code.DISABLED: EACCES,
+    Code.READ_ONLY: EACCES,
+}
 _BY_REASON = {Reason.NOT_FOUND: ENOENT, Reason.PERMISSION_DENIED: EACCES}
 
 
@@ -152,8 +160,10 @@ class Scp:
                 if not await self._answer():
                     return
             size = 0 if is_directory else attrs.size or 0
-            await self.stream.write(b"%c%04o %d %s\n" % (
-                b"D" if is_directory else b"C", (attrs.mode or 0) & MODE_BITS, size, await self._name_of(path)))
+            await self.stream.write(
+                b"%c%04o %d %s\n"
+                % (b"D" if is_directory else b"C", (attrs.mode or 0) & MODE_BITS, size, await self._name_of(path))
+            )
             if not await self._answer():
                 return
             if isinstance(handle, Directory):

@@ -37,8 +37,15 @@ def encode_attrs(attrs: FileAttrs) -> bytes:
         try:
             return _FULL.pack(_ALL, attrs.size, attrs.uid, attrs.gid, attrs.mode, attrs.atime, attrs.mtime)
         except struct.error:
-            return _FULL.pack(_ALL, attrs.size, _u32(attrs.uid), _u32(attrs.gid), _u32(attrs.mode), _u32(attrs.atime),
-                              _u32(attrs.mtime))
+            return _FULL.pack(
+                _ALL,
+                attrs.size,
+                _u32(attrs.uid),
+                _u32(attrs.gid),
+                _u32(attrs.mode),
+                _u32(attrs.atime),
+                _u32(attrs.mtime),
+            )
     flags, parts = 0, []
     if attrs.size is not None:
         flags |= SIZE

@@ -21,5 +21,10 @@ class ClosedEarly(Exception):
 
 def precedes_early_close(handle: Handle, attrs: FileAttrs) -> bool:
     """Returns whether an FSETSTAT is lftp's last request before such a CLOSE."""
-    return (isinstance(handle, WriteHandle) and handle.retried_at is not None and attrs.mode is None
-            and attrs.size is not None and attrs.size - handle.retried_at in BUFFER_SIZES)
+    return (
+        isinstance(handle, WriteHandle)
+        and handle.retried_at is not None
+        and attrs.mode is None
+        and attrs.size is not None
+        and attrs.size - handle.retried_at in BUFFER_SIZES
+    )

@@ -52,8 +52,12 @@ MAX_UNSENT_BYTES = 128 << 10
 MAX_BACKGROUND = 4
 TURNS = 32
 """The task yields to the event loop after this many requests, and `feed` leaves any further ones to the task."""
-_NAMES = {getattr(p, name): name for name in (
-    "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
+_NAMES = {
+    getattr(p, name): name
+    for name in (
+        "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK"
+    ).split()
+}
 """The names of the request types that share a class."""
 _Reply = TypeVar("_Reply", bound=Buffers | DataReply | StoredWrite)
 
@@ -74,8 +78,12 @@ class Engine:
         self._queued_bytes = 0
         self._expired = 0
         """How many of the first queued requests have expired."""
-        self._pipeline = Pipeline(operations, self._attempt,
-                                  lambda request: self._outcome(request, operations.serve(request)), self._progressed)
+        self._pipeline = Pipeline(
+            operations,
+            self._attempt,
+            lambda request: self._outcome(request, operations.serve(request)),
+            self._progressed,
+        )
         self._held = HeldReplies(self._send_soon)
         self._unsent: Buffers = []
         self._unsent_bytes = 0
@@ -115,8 +123,11 @@ class Engine:
                 self._flush_soon()
             else:
                 self._flush()
-        if self._queue and not self._is_paused and (
-                len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES):
+        if (
+            self._queue
+            and not self._is_paused
+            and (len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES)
+        ):
             self._is_paused = True
             self._channel.pause_reading()
 
@@ -151,8 +162,14 @@ class Engine:
         return request
 
     def _accept(self, request: p.Request, size: int) -> None:
-        is_next = (self._attempts_left > 0 and not self._is_busy and not self._queue and self._can_send()
-                   and not self._pipeline.pending and (self._held.task is None or self._held.allows(request)))
+        is_next = (
+            self._attempts_left > 0
+            and not self._is_busy
+            and not self._queue
+            and self._can_send()
+            and not self._pipeline.pending
+            and (self._held.task is None or self._held.allows(request))
+        )
         self._attempts_left -= 1
         if is_next and (reply := self._attempt(request)) is not None:
             self._reply(reply)
@@ -247,9 +264,11 @@ class Engine:
             async for piece in reply.content:
                 self._send_soon([piece])
 
-    async def _start_in_background(self, request: p.Request, work: Coroutine[object, None, Buffers],
-                                   release: Callable[[], None]) -> None:
+    async def _start_in_background(
+        self, request: p.Request, work: Coroutine[object, None, Buffers], release: Callable[[], None]
+    ) -> None:
         """Starts a slow request in the background, waiting for a free slot."""
+
         async def answer() -> None:
             reply = await self._outcome(request, work)
             async with self._amid_reply:
@@ -288,14 +307,20 @@ class Engine:
         if isinstance(error, FILE_ERRORS):
             return [p.status_reply(request.id, *status.status_of(error))]
         if isinstance(error, ClosedEarly):
-            log.info("ending an SFTP session so that lftp sends the rest of a resumed file",
-                     extra=fields(**self._operations.about))
+            log.info(
+                "ending an SFTP session so that lftp sends the rest of a resumed file",
+                extra=fields(**self._operations.about),
+            )
             self._exit_status = 1
             self.eof()
             return []
         # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
-        log.error("an SFTP request %s failed", type(request).__name__, exc_info=error, extra=fields(
-            request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
+        log.error(
+            "an SFTP request %s failed",
+            type(request).__name__,
+            exc_info=error,
+            extra=fields(request=type(request).__name__, op=operation_ids.present(), **self._operations.about),
+        )
         return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
 
     async def _traced(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:

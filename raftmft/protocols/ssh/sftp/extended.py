@@ -23,12 +23,21 @@ FREE_NAMES = 1 << 30
 VFS_READ_ONLY, VFS_NO_SETUID = 1, 2
 
 OFFERED = (
-    (b"posix-rename@openssh.com", b"1"), (b"statvfs@openssh.com", b"2"), (b"fstatvfs@openssh.com", b"2"),
-    (b"hardlink@openssh.com", b"1"), (b"fsync@openssh.com", b"1"), (b"lsetstat@openssh.com", b"1"),
-    (b"limits@openssh.com", b"1"), (b"expand-path@openssh.com", b"1"), (b"copy-data", b"1"),
-    (b"home-directory", b"1"), (b"users-groups-by-id@openssh.com", b"1"),
-    (b"check-file", b"md5,sha1,sha256,blake3"), (b"check-file-handle", b"md5,sha1,sha256,blake3"),
-    (b"check-file-name", b"md5,sha1,sha256,blake3"))
+    (b"posix-rename@openssh.com", b"1"),
+    (b"statvfs@openssh.com", b"2"),
+    (b"fstatvfs@openssh.com", b"2"),
+    (b"hardlink@openssh.com", b"1"),
+    (b"fsync@openssh.com", b"1"),
+    (b"lsetstat@openssh.com", b"1"),
+    (b"limits@openssh.com", b"1"),
+    (b"expand-path@openssh.com", b"1"),
+    (b"copy-data", b"1"),
+    (b"home-directory", b"1"),
+    (b"users-groups-by-id@openssh.com", b"1"),
+    (b"check-file", b"md5,sha1,sha256,blake3"),
+    (b"check-file-handle", b"md5,sha1,sha256,blake3"),
+    (b"check-file-name", b"md5,sha1,sha256,blake3"),
+)
 """The extensions that VERSION announces, with OpenSSH's version numbers. The draft announces check-file, and paramiko
 also uses that name for the request. WinSCP looks for check-file or check-file-name.
 """
@@ -137,8 +146,19 @@ def vfs_of(space: DiskSpace) -> VfsStat:
     """Returns the disk space in the form of statvfs(3)."""
     blocks, free = -(-space.total_bytes // BLOCK_BYTES), space.free_bytes // BLOCK_BYTES
     flags = VFS_NO_SETUID | (VFS_READ_ONLY if space.is_read_only else 0)
-    return VfsStat(bsize=32 << 10, frsize=BLOCK_BYTES, blocks=max(1, blocks), bfree=free, bavail=free,
-                   files=space.files + FREE_NAMES, ffree=FREE_NAMES, favail=FREE_NAMES, fsid=0, flag=flags, namemax=255)
+    return VfsStat(
+        bsize=32 << 10,
+        frsize=BLOCK_BYTES,
+        blocks=max(1, blocks),
+        bfree=free,
+        bavail=free,
+        files=space.files + FREE_NAMES,
+        ffree=FREE_NAMES,
+        favail=FREE_NAMES,
+        fsid=0,
+        flag=flags,
+        namemax=255,
+    )
 
 
 Request = Fsync | Limits | HardLink | CopyData | StatVfs | ExpandPath | HomeDirectory | UsersGroups | CheckFile
@@ -174,8 +194,14 @@ def parse(name: bytes, number: int, body: memoryview, offset: int) -> Request | 
         case b"check-file" | b"check-file-handle" | b"check-file-name":
             where, offset = string(body, offset)
             algorithms, offset = string(body, offset)
-            return CheckFile(number, where, name != b"check-file-name", name == b"check-file", algorithms,
-                             *_RANGE.unpack_from(body, offset))
+            return CheckFile(
+                number,
+                where,
+                name != b"check-file-name",
+                name == b"check-file",
+                algorithms,
+                *_RANGE.unpack_from(body, offset),
+            )
     return None
 
 
@@ -197,8 +223,7 @@ def vfs_reply(number: int, vfs: VfsStat) -> bytes:
 
 
 def users_groups_reply(number: int, users: Sequence[bytes], groups: Sequence[bytes]) -> bytes:
-    """Returns the reply to users-groups-by-id: one name for each requested id, which is empty if it is not disclosed.
-    """
+    """Returns the reply to users-groups-by-id: one name for each requested id, which is empty if it is not disclosed."""
     return _reply(number, pack(b"".join(map(pack, users))) + pack(b"".join(map(pack, groups))))
 
 
@@ -209,5 +234,3 @@ def check_reply(request: CheckFile, algorithm: str, digests: bytes) -> bytes:
 
 def _reply(number: int, body: bytes) -> bytes:
     return packet(HEAD.pack(EXTENDED_REPLY, number) + body)
-
-

@@ -31,9 +31,18 @@ _WRITING = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC
 """As with OpenSSH's server, APPEND alone opens for reading, and only WRITE makes a handle writable."""
 _FLAGS = _WRITING | p.FXF_READ | p.FXF_APPEND | p.FXF_EXCL
 _WRITE_MODES = [
-    WriteMode(read=bool(flags & p.FXF_READ), write=bool(flags & p.FXF_WRITE), append=bool(flags & p.FXF_APPEND),
-              create=bool(flags & p.FXF_CREAT), truncate=bool(flags & p.FXF_TRUNC), exclusive=bool(flags & p.FXF_EXCL))
-    if flags & _WRITING else None for flags in range(_FLAGS + 1)]
+    WriteMode(
+        read=bool(flags & p.FXF_READ),
+        write=bool(flags & p.FXF_WRITE),
+        append=bool(flags & p.FXF_APPEND),
+        create=bool(flags & p.FXF_CREAT),
+        truncate=bool(flags & p.FXF_TRUNC),
+        exclusive=bool(flags & p.FXF_EXCL),
+    )
+    if flags & _WRITING
+    else None
+    for flags in range(_FLAGS + 1)
+]
 
 
 class DataReply(NamedTuple):
@@ -226,8 +235,9 @@ class Operations:
                 await files.hard_link(request.source, request.target)
             case x.CopyData():
                 check_readable(source := self._known(request.source))
-                await files.copy(source, request.offset, request.length, self._known(request.target),
-                                 request.target_offset)
+                await files.copy(
+                    source, request.offset, request.length, self._known(request.target), request.target_offset
+                )
             case x.StatVfs():
                 where = self._known(request.where) if request.is_handle else request.where
                 return x.vfs_reply(request.id, x.vfs_of(await files.disk_space(where)))
@@ -261,8 +271,9 @@ class Operations:
         return p.status_reply(request.id, status.OP_UNSUPPORTED, status.TEXTS[status.OP_UNSUPPORTED])
 
     async def _check_file(self, request: x.CheckFile, handle: Handle | None) -> Buffers:
-        wanted = DigestRequest(request.algorithms.decode("ascii", "replace").split(","), request.offset, request.length,
-                               request.block)
+        wanted = DigestRequest(
+            request.algorithms.decode("ascii", "replace").split(","), request.offset, request.length, request.block
+        )
         if not request.is_handle:
             return [x.check_reply(request, *await self._files.digest_path(request.where, wanted))]
         if handle is None:

@@ -133,8 +133,20 @@ class Malformed(NamedTuple):
     id: int
 
 
-Request = (Init | Open | Read | Write | ByHandle | ByPath | SetAttrs | Rename | Symlink | Unsupported | Malformed
-           | extended.Request)
+Request = (
+    Init
+    | Open
+    | Read
+    | Write
+    | ByHandle
+    | ByPath
+    | SetAttrs
+    | Rename
+    | Symlink
+    | Unsupported
+    | Malformed
+    | extended.Request
+)
 
 
 class PacketReader:

@@ -32,9 +32,13 @@ class Pipeline:
     whenever a request has ended, with the replies that are now due.
     """
 
-    def __init__(self, operations: Operations, attempt: Callable[[p.Request], Buffers | StoredWrite | None],
-                 serve: Callable[[p.Request], Awaitable[Buffers | DataReply | StoredWrite]],
-                 progressed: Callable[[Buffers], None]) -> None:
+    def __init__(
+        self,
+        operations: Operations,
+        attempt: Callable[[p.Request], Buffers | StoredWrite | None],
+        serve: Callable[[p.Request], Awaitable[Buffers | DataReply | StoredWrite]],
+        progressed: Callable[[Buffers], None],
+    ) -> None:
         self._operations, self._attempt, self._serve, self._progressed = operations, attempt, serve, progressed
         self.pending: deque[_Pending] = deque()
         """The requests without a released reply. The first one is in progress."""

@@ -7,10 +7,16 @@ from raftmft.files.errors import Reason, describe
 OK, EOF, NO_SUCH_FILE, PERMISSION_DENIED, FAILURE, BAD_MESSAGE = 0, 1, 2, 3, 4, 5
 OP_UNSUPPORTED = 8
 
-_CODES = {Reason.END_OF_FILE: EOF, Reason.NOT_FOUND: NO_SUCH_FILE, Reason.PERMISSION_DENIED: PERMISSION_DENIED,
-          Reason.FAILED: FAILURE, Reason.INVALID: BAD_MESSAGE}
+_CODES = {
+    Reason.END_OF_FILE: EOF,
+    Reason.NOT_FOUND: NO_SUCH_FILE,
+    Reason.PERMISSION_DENIED: PERMISSION_DENIED,
+    Reason.FAILED: FAILURE,
+    Reason.INVALID: BAD_MESSAGE,
+}
 TEXTS = {OK: "Success", OP_UNSUPPORTED: "Operation unsupported"} | {
-    code: reason.value for reason, code in _CODES.items()}
+    code: reason.value for reason, code in _CODES.items()
+}
 """The texts of OpenSSH's server."""
 
 

@@ -64,8 +64,9 @@ class _Holder:
             yield self.set(change, f"disable the user{advice}", enabled=False)
 
     def limit(self, field: str, value: object) -> Revocation:
-        return self.set(f"{field} changed to {told(field, self.new[field])}", f"set it to {told(field, value)}",
-                        **{field: value})
+        return self.set(
+            f"{field} changed to {told(field, self.new[field])}", f"set it to {told(field, value)}", **{field: value}
+        )
 
     def limits(self) -> Iterator[Revocation]:
         old, new = self.old, self.new
@@ -86,11 +87,17 @@ class _Holder:
         for grant, left in narrowed(self.old["grants"], self.new["grants"]):
             self.result["grants"] = replaced(self.result["grants"], grant, left)
             if left is None:
-                yield self.revocation(f"grant {grant_text(grant)} withdrawn", "revoke it", arranged(
-                    "revoke", self.kind, self.name, {key: grant[key] for key in GRANT[:3]}))
+                yield self.revocation(
+                    f"grant {grant_text(grant)} withdrawn",
+                    "revoke it",
+                    arranged("revoke", self.kind, self.name, {key: grant[key] for key in GRANT[:3]}),
+                )
             else:
-                yield self.revocation(f"grant {grant_text(grant)} reduced", f"leave {left['rights']}",
-                                      arranged("grant", self.kind, self.name, left))
+                yield self.revocation(
+                    f"grant {grant_text(grant)} reduced",
+                    f"leave {left['rights']}",
+                    arranged("grant", self.kind, self.name, left),
+                )
 
 
 class AccountComparison:
@@ -98,21 +105,33 @@ class AccountComparison:
 
     def __init__(self, old: SavedState, new: SavedState, now_ms: int) -> None:
         self._old, self._new, self._now_ms = old, new, now_ms
-        self._groups = {name: _Holder(GROUP, name, fields, new.groups.get(name, fields))
-                        for name, fields in old.groups.items()}
+        self._groups = {
+            name: _Holder(GROUP, name, fields, new.groups.get(name, fields)) for name, fields in old.groups.items()
+        }
         self._default_protocols: tuple[str, ...] = old.options.get(PROTOCOLS_KEY)
-        self._seeds = [state.by_key("SELECT name, sealed FROM totp JOIN users USING (uid) WHERE sealed <> x''")
-                       for state in (old, new)]
-        self._identities = [state.by_key("SELECT name, issuer || ' ' || subject FROM user_subjects JOIN users "
-                                         "USING (uid)", level=WEB_ACCESS) for state in (old, new)]
+        self._seeds = [
+            state.by_key("SELECT name, sealed FROM totp JOIN users USING (uid) WHERE sealed <> x''")
+            for state in (old, new)
+        ]
+        self._identities = [
+            state.by_key(
+                "SELECT name, issuer || ' ' || subject FROM user_subjects JOIN users USING (uid)", level=WEB_ACCESS
+            )
+            for state in (old, new)
+        ]
 
     def revocations(self) -> Iterator[Revocation]:
         """Yields the revocations. Call it only once."""
         old, new = self._old, self._new
         if left := _fewer_protocols(self._default_protocols, new.options.get(PROTOCOLS_KEY)):
             self._default_protocols = left
-            yield Revocation(OPTION, PROTOCOLS_KEY, "protocols withdrawn", f"set it to {','.join(left)}",
-                             (ConfigSet(PROTOCOLS_KEY, ",".join(left), ACTOR),))
+            yield Revocation(
+                OPTION,
+                PROTOCOLS_KEY,
+                "protocols withdrawn",
+                f"set it to {','.join(left)}",
+                (ConfigSet(PROTOCOLS_KEY, ",".join(left), ACTOR),),
+            )
         if new.options.get(TOTP_KEY) == ON != old.options.get(TOTP_KEY):
             yield Revocation(OPTION, TOTP_KEY, "turned on", "turn it on", (ConfigSet(TOTP_KEY, ON, ACTOR),))
         for group in self._groups.values():
@@ -134,14 +153,20 @@ class AccountComparison:
 
     def newer_credentials(self) -> list[str]:
         """Returns the users who have got a password, key or second factor that the restored state lacks."""
-        def differs(name: str, old: Fields, new: Fields) -> bool:
-            return bool(new["password_hash"] not in ("", old["password_hash"]) or set(new["keys"]) - set(old["keys"])
-                        or self._seeds[0].get(name) != self._seeds[1].get(name)
-                        or _api_keys(self._new, name).keys() - _api_keys(self._old, name).keys())
 
-        return [name for name, fields in self._old.users.items()
-                if self._new.origins.get(name) == self._old.origins[name]
-                and differs(name, fields, self._new.users[name])]
+        def differs(name: str, old: Fields, new: Fields) -> bool:
+            return bool(
+                new["password_hash"] not in ("", old["password_hash"])
+                or set(new["keys"]) - set(old["keys"])
+                or self._seeds[0].get(name) != self._seeds[1].get(name)
+                or _api_keys(self._new, name).keys() - _api_keys(self._old, name).keys()
+            )
+
+        return [
+            name
+            for name, fields in self._old.users.items()
+            if self._new.origins.get(name) == self._old.origins[name] and differs(name, fields, self._new.users[name])
+        ]
 
     def _account(self, user: _Holder) -> Iterator[Revocation]:
         old, new = user.old, user.new
@@ -151,24 +176,32 @@ class AccountComparison:
             yield from user.disable("LDAP directory changed")
         old_seed, new_seed = (seeds.get(user.name) for seeds in self._seeds)
         if new_seed and new_seed != old_seed:
-            yield from user.disable("second factor changed" if old_seed else "second factor added",
-                                    " until you enroll and enable it again")
+            yield from user.disable(
+                "second factor changed" if old_seed else "second factor added", " until you enroll and enable it again"
+            )
         if _recovery_codes(self._old, user.name) - _recovery_codes(self._new, user.name):
-            yield user.revocation("recovery codes used or replaced", "delete them all",
-                                  RecoveryCodesDelete(user.name, ACTOR))
+            yield user.revocation(
+                "recovery codes used or replaced", "delete them all", RecoveryCodesDelete(user.name, ACTOR)
+            )
         old_identity, new_identity = (identities.get(user.name) for identities in self._identities)
         if old_identity and new_identity != old_identity:
             yield from user.disable("single sign-on identity unbound", " until you unbind and enable it again")
         if new["expires"] and (not old["expires"] or new["expires"] < old["expires"]):
             yield user.limit("expires", new["expires"])
         if old["password_hash"] and new["password_hash"] != old["password_hash"]:
-            yield user.set("password changed" if new["password_hash"] else "password removed",
-                           "remove the old password", password_hash="")
+            yield user.set(
+                "password changed" if new["password_hash"] else "password removed",
+                "remove the old password",
+                password_hash="",
+            )
         had, has = _items(old[CERTIFICATES]), _items(new[CERTIFICATES])
         if has and (not had or set(had) - set(has)):
             left = ",".join(one for one in had if one in has)
-            yield user.limit(CERTIFICATES, left) if left else user.revocation(
-                f"{CERTIFICATES} changed to {new[CERTIFICATES]}", "set it if that is right")
+            yield (
+                user.limit(CERTIFICATES, left)
+                if left
+                else user.revocation(f"{CERTIFICATES} changed to {new[CERTIFICATES]}", "set it if that is right")
+            )
 
     def _keys(self, user: _Holder) -> Iterator[Revocation]:
         name = user.name
@@ -186,16 +219,19 @@ class AccountComparison:
                         yield user.revocation(f"SSH key {fingerprint} expired", "remove it", remove)
                         continue
                     limited = with_limits(line, ",".join(sources) or None, expires_ms or None)
-                    yield user.revocation(f"SSH key {fingerprint} restricted", "restrict it", remove,
-                                          UserKeyAdd(name, limited, ACTOR))
+                    yield user.revocation(
+                        f"SSH key {fingerprint} restricted", "restrict it", remove, UserKeyAdd(name, limited, ACTOR)
+                    )
                 if new.sources and new.sources != sources:
-                    yield user.revocation(f"SSH key {fingerprint} restricted to {','.join(new.sources)}",
-                                          "restrict it if that is right")
+                    yield user.revocation(
+                        f"SSH key {fingerprint} restricted to {','.join(new.sources)}", "restrict it if that is right"
+                    )
         remaining = _api_keys(self._new, name)
         for (key_id, secret_hash), label in _api_keys(self._old, name).items():
             if (key_id, secret_hash) not in remaining:
-                yield user.revocation(f"API key {key_id} ({label}) revoked", "revoke it",
-                                      ApiKeyRevoke(name, key_id, ACTOR))
+                yield user.revocation(
+                    f"API key {key_id} ({label}) revoked", "revoke it", ApiKeyRevoke(name, key_id, ACTOR)
+                )
 
     def _memberships(self, user: _Holder) -> Iterator[Revocation]:
         """A user who leaves a group keeps its restrictions. A group that only restricts is not left."""
@@ -203,21 +239,37 @@ class AccountComparison:
             if name in user.new["groups"]:
                 continue
             group, others = self._groups[name].old, [one for one in user.result["groups"] if one != name]
-            restrictions = {field: group[field] for field in (*_RESTRICTIONS, CERTIFICATE_REQUIRED, SELF_SERVICE_OFF)
-                            if group[field]}
-            lifts_factor = group[TOTP_REQUIRED] and user.name not in self._seeds[0] and not any(
-                self._groups[one].result[TOTP_REQUIRED] for one in others if one in user.new["groups"])
+            restrictions = {
+                field: group[field]
+                for field in (*_RESTRICTIONS, CERTIFICATE_REQUIRED, SELF_SERVICE_OFF)
+                if group[field]
+            }
+            lifts_factor = (
+                group[TOTP_REQUIRED]
+                and user.name not in self._seeds[0]
+                and not any(self._groups[one].result[TOTP_REQUIRED] for one in others if one in user.new["groups"])
+            )
             if (restrictions or group[TOTP_REQUIRED]) and not (group["grants"] or group["links"] or group[TOTP_EXEMPT]):
                 continue
-            kept = {field: value for field, value in restrictions.items() if value not in (
-                user.result[field], *(self._groups[one].result[field] for one in others if one in user.new["groups"]))}
+            kept = {
+                field: value
+                for field, value in restrictions.items()
+                if value
+                not in (
+                    user.result[field],
+                    *(self._groups[one].result[field] for one in others if one in user.new["groups"]),
+                )
+            }
             change = f"no longer in the group {name}"
             if lifts_factor or any(user.result[field] for field in kept):
                 yield from user.disable(change, ", because leaving the group would lift its restrictions")
                 continue
             user.result |= kept | {"groups": others}
-            yield user.revocation(change, "leave it" + f", but keep its {', '.join(kept)}" * bool(kept),
-                                  arranged("set", USER, user.name, kept | {"groups": others}))
+            yield user.revocation(
+                change,
+                "leave it" + f", but keep its {', '.join(kept)}" * bool(kept),
+                arranged("set", USER, user.name, kept | {"groups": others}),
+            )
 
     def _remaining_access(self, user: _Holder) -> Iterator[Revocation]:
         """Checks the combined effect of the user's settings and those of the groups."""
@@ -230,13 +282,18 @@ class AccountComparison:
                 yield user.set(change, f"allow only {','.join(left)}", protocols=",".join(left))
             else:
                 yield from user.disable(change)
-        old, new = (Grants(fields["grants"], {group: state.groups[group]["grants"] for group in fields["groups"]})
-                    for state, fields in ((self._old, user.old), (self._new, user.new)))
+        old, new = (
+            Grants(fields["grants"], {group: state.groups[group]["grants"] for group in fields["groups"]})
+            for state, fields in ((self._old, user.old), (self._new, user.new))
+        )
         if old != new:
             result = Grants(user.result["grants"], {group: fields["grants"] for group, fields in groups.items()})
             for grant in corrections(name, old, new, result):
-                yield user.revocation(f"access to the folder {grant['folder']} restricted",
-                                      f"add the grant {grant_text(grant)}", arranged("grant", USER, name, grant))
+                yield user.revocation(
+                    f"access to the folder {grant['folder']} restricted",
+                    f"add the grant {grant_text(grant)}",
+                    arranged("grant", USER, name, grant),
+                )
 
 
 def _items(value: str | list[str]) -> list[str]:
@@ -251,11 +308,15 @@ def _fewer_protocols(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, .
 
 
 def _recovery_codes(state: SavedState, user: str) -> set[tuple[str]]:
-    return set(state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user,
-                          level=RELEASE_0_4))
+    return set(
+        state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user, level=RELEASE_0_4)
+    )
 
 
 def _api_keys(state: SavedState, user: str) -> dict[tuple[int, str], str]:
-    rows = state.rows("SELECT id, secret_hash, k.name FROM api_keys k JOIN users u USING (uid) WHERE u.name = ? "
-                      "ORDER BY id", user, level=WEB_ACCESS)
+    rows = state.rows(
+        "SELECT id, secret_hash, k.name FROM api_keys k JOIN users u USING (uid) WHERE u.name = ? ORDER BY id",
+        user,
+        level=WEB_ACCESS,
+    )
     return {(key_id, secret_hash): name for key_id, secret_hash, name in rows}

@@ -39,8 +39,13 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
 
 def _keepers(state: SavedState) -> set[str]:
     """Returns the keepers, if anything is protected."""
-    return {name for name, in state.rows("SELECT name FROM keepers WHERE EXISTS (SELECT 1 FROM policies WHERE holds OR "
-                                         "write_once_s)", level=AUTOMATION)}
+    return {
+        name
+        for (name,) in state.rows(
+            "SELECT name FROM keepers WHERE EXISTS (SELECT 1 FROM policies WHERE holds OR write_once_s)",
+            level=AUTOMATION,
+        )
+    }
 
 
 def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
@@ -48,7 +53,8 @@ def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocatio
     later = {row[0]: row[1:] for row in new.rows(f"SELECT {columns} FROM admins", level=ADMIN_PANEL)}
     keepers = _keepers(old)
     for name, role, _, subject, password_hash, invitation, invited_until_ms in old.rows(
-            f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name", level=ADMIN_PANEL):
+        f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name", level=ADMIN_PANEL
+    ):
         new_role, is_enabled, new_subject, new_hash, new_invitation = later.get(name, (role, False, None, "", None))
         disable, change = c.AdminSet(name, enabled=False, actor=ACTOR), ""
         if new_subject != subject:
@@ -58,16 +64,23 @@ def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocatio
         elif password_hash and new_hash != password_hash:
             change = "password and second factor reset"
         elif new_role in _LOWER_ROLES.get(role, ()):
-            yield Revocation("admin", name, f"role lowered to {new_role}", "lower it",
-                             (c.AdminSet(name, new_role, actor=ACTOR),))
+            yield Revocation(
+                "admin", name, f"role lowered to {new_role}", "lower it", (c.AdminSet(name, new_role, actor=ACTOR),)
+            )
         elif new_role != role and role not in _LOWER_ROLES.get(new_role, ()):
             change = f"role changed to {new_role}"
         if change:
-            yield Revocation("admin", name, change, "disable the account" + ", which is a keeper" * (name in keepers),
-                             (disable,))
+            yield Revocation(
+                "admin", name, change, "disable the account" + ", which is a keeper" * (name in keepers), (disable,)
+            )
         elif invitation and invitation != new_invitation and invited_until_ms > now_ms:
-            yield Revocation("admin", name, "invitation used or replaced", "cancel it",
-                             (disable, c.AdminSet(name, enabled=True, actor=ACTOR)))
+            yield Revocation(
+                "admin",
+                name,
+                "invitation used or replaced",
+                "cancel it",
+                (disable, c.AdminSet(name, enabled=True, actor=ACTOR)),
+            )
 
 
 def _tokens(old: SavedState, new: SavedState) -> Iterator[Revocation]:
@@ -82,8 +95,9 @@ def _tokens(old: SavedState, new: SavedState) -> Iterator[Revocation]:
 
 def _sign_ins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     for kind, level, tables, end, sign_out in (
-            ("admin", ADMIN_PANEL, "sign_ins", "until_ms", c.AdminSignOut),
-            ("user", WEB_ACCESS, "user_sign_ins JOIN users USING (uid)", "idle_until_ms", c.UserSignOut)):
+        ("admin", ADMIN_PANEL, "sign_ins", "until_ms", c.AdminSignOut),
+        ("user", WEB_ACCESS, "user_sign_ins JOIN users USING (uid)", "idle_until_ms", c.UserSignOut),
+    ):
         query = f"SELECT ticket, name FROM {tables}"
         later = new.by_key(query, level=level)
         for ticket, name in old.rows(f"{query} WHERE {end} > ? ORDER BY name", now_ms, level=level):
@@ -97,16 +111,27 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     later = {(row[0], row[4]): json.loads(row[5]) for row in new.rows(query, level=ADMIN_PANEL)}
     for issuer, client_id, secret, scope, claim, text in old.rows(query, level=ADMIN_PANEL):
         had = json.loads(text)
-        left = tuple((value, role) for value, role in had if any(
-            other == value and (new_role == role or role in _LOWER_ROLES.get(new_role, ()))
-            for other, new_role in later.get((issuer, claim), ())))
+        left = tuple(
+            (value, role)
+            for value, role in had
+            if any(
+                other == value and (new_role == role or role in _LOWER_ROLES.get(new_role, ()))
+                for other, new_role in later.get((issuer, claim), ())
+            )
+        )
         if (issuer, claim) not in later:
-            yield Revocation("admin provider", issuer, "removed or replaced", "remove it",
-                             (c.ProviderSet(actor=ACTOR),))
+            yield Revocation(
+                "admin provider", issuer, "removed or replaced", "remove it", (c.ProviderSet(actor=ACTOR),)
+            )
         elif len(left) < len(had):
             lost = ", ".join(f"{value}={role}" for value, role in had if (value, role) not in left)
-            yield Revocation("admin provider", issuer, f"{lost} withdrawn", "withdraw it",
-                             (c.ProviderSet(issuer, client_id, secret, scope, claim, left, ACTOR),))
+            yield Revocation(
+                "admin provider",
+                issuer,
+                f"{lost} withdrawn",
+                "withdraw it",
+                (c.ProviderSet(issuer, client_id, secret, scope, claim, left, ACTOR),),
+            )
     query = "SELECT issuer, claim FROM user_provider"
     for issuer, _ in set(old.rows(query, level=WEB_ACCESS)) - set(new.rows(query, level=WEB_ACCESS)):
         yield Revocation("user provider", issuer, "removed or replaced", "remove it", (c.UserProviderSet(actor=ACTOR),))
@@ -127,18 +152,31 @@ def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revoc
     query = "SELECT authority, what FROM revoked_proofs"
     for fingerprint, what in sorted(set(new.rows(query)) - set(old.rows(query))):
         if fingerprint in trusted and fingerprint in later:
-            yield Revocation("user CA", trusted[fingerprint], f"certificates with {what} revoked", "revoke them",
-                             (c.UserCaRevoke(trusted[fingerprint], what, actor=ACTOR),))
+            yield Revocation(
+                "user CA",
+                trusted[fingerprint],
+                f"certificates with {what} revoked",
+                "revoke them",
+                (c.UserCaRevoke(trusted[fingerprint], what, actor=ACTOR),),
+            )
     had, has = old.options.get(FTP_CAS_KEY), new.options.get(FTP_CAS_KEY)
     if removed := [certificate_lists.fingerprint_of(one) for one in had if one not in has]:
         left = certificate_lists.render(tuple(one for one in had if one in has))
-        yield Revocation(OPTION, FTP_CAS_KEY, f"{', '.join(removed)} removed", "stop trusting it",
-                         (c.ConfigSet(FTP_CAS_KEY, left, ACTOR),))
+        yield Revocation(
+            OPTION,
+            FTP_CAS_KEY,
+            f"{', '.join(removed)} removed",
+            "stop trusting it",
+            (c.ConfigSet(FTP_CAS_KEY, left, ACTOR),),
+        )
 
 
 def _bans(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     earlier = old.by_key("SELECT network, until_ms FROM bans")
-    for network, until_ms, reason in new.rows("SELECT network, until_ms, reason FROM bans WHERE actor <> ? AND "
-                                              "(until_ms = 0 OR until_ms > ?) ORDER BY 1", brute_force.ACTOR, now_ms):
+    for network, until_ms, reason in new.rows(
+        "SELECT network, until_ms, reason FROM bans WHERE actor <> ? AND (until_ms = 0 OR until_ms > ?) ORDER BY 1",
+        brute_force.ACTOR,
+        now_ms,
+    ):
         if network not in earlier or (earlier[network] and not 0 < until_ms <= earlier[network]):
             yield Revocation("network", network, "banned", "ban it", (c.BanAdd(network, until_ms, reason, ACTOR),))

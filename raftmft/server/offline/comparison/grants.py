@@ -50,7 +50,9 @@ def corrections(user: str, old: Grants, new: Grants, result: Grants) -> list[Fie
         if mount.folder and allowed != rights:
             given = [*result.own, *(grant for grants in result.groups.values() for grant in grants)]
             grant = next(grant for grant in given if _mount(user, grant) == mount) | {
-                "path": "/" + b"/".join(path[len(mount.at):]).decode(), "rights": rights_text(allowed)}
+                "path": "/" + b"/".join(path[len(mount.at) :]).decode(),
+                "rights": rights_text(allowed),
+            }
             added.append(grant)
             result = result._replace(own=replaced(result.own, grant, grant))
             view = _view(user, result)
@@ -73,5 +75,12 @@ def _mount(user: str, grant: Fields) -> Mount:
 
 def _view(user: str, grants: Grants) -> View:
     holders = [((), grants.own), *(((name,), given) for name, given in sorted(grants.groups.items()))]
-    return View(0, 0, [Rule(_mount(user, grant), path_of(grant["at"]) + path_of(grant["path"]),
-                            rights_of(grant["rights"]), groups) for groups, given in holders for grant in given])
+    return View(
+        0,
+        0,
+        [
+            Rule(_mount(user, grant), path_of(grant["at"]) + path_of(grant["path"]), rights_of(grant["rights"]), groups)
+            for groups, given in holders
+            for grant in given
+        ],
+    )

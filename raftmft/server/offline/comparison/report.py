@@ -81,12 +81,21 @@ def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Diffe
     """Describes the restore of a backup file whose state is unpacked at `state`."""
     with _opened(state) as restored:
         clients = reach.differences(restored, restored, {}, settings, has_new_host_key=has_new_host_key)
-        return Differences(list(clients), [*_ended_invitations(restored), _unknown_changes("this backup")],
-                           secrets=list(lost_secrets.describe(restored)) if has_new_host_key else [])
+        return Differences(
+            list(clients),
+            [*_ended_invitations(restored), _unknown_changes("this backup")],
+            secrets=list(lost_secrets.describe(restored)) if has_new_host_key else [],
+        )
 
 
-def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, settings: Settings,
-                progress: Callable[[str], None], compare_with: str | None = None) -> Differences:
+def of_snapshot(
+    repository: Repository,
+    snapshot: Snapshot,
+    state: Path,
+    settings: Settings,
+    progress: Callable[[str], None],
+    compare_with: str | None = None,
+) -> Differences:
     """Describes the restore of a snapshot whose state is at `state`.
 
     It is compared with the snapshot `compare_with`, or else with the newest readable one that continues it. Raises
@@ -125,14 +134,17 @@ def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, setting
         result.logins.append(f"The newer snapshot {unreadable[0]}{others} cannot be read, so {instead}.")
     unrelated = [name for name, one in found if isinstance(one, Snapshot) and history.divergence(one)]
     if unrelated and compare_with is None:
-        result.logins.append(f"{counted(len(unrelated), 'newer snapshot')} of another history may show further "
-                             f"revocations. To compare the newest, restore with --revocations-from {unrelated[0]}.")
+        result.logins.append(
+            f"{counted(len(unrelated), 'newer snapshot')} of another history may show further "
+            f"revocations. To compare the newest, restore with --revocations-from {unrelated[0]}."
+        )
     result.logins.append(_unknown_changes(f"snapshot {result.compared or snapshot.id}"))
     return result
 
 
-def _compared(repository: Repository, newer: Snapshot, restored: SavedState, state: Path,
-              settings: Settings) -> Differences:
+def _compared(
+    repository: Repository, newer: Snapshot, restored: SavedState, state: Path, settings: Settings
+) -> Differences:
     if newer.info.level > levels.CURRENT.newest:
         raise ProgramTooOld(levels.too_old(newer.info.level, levels.CURRENT.newest))
     copy = state.with_name("newer.db")
@@ -143,16 +155,23 @@ def _compared(repository: Repository, newer: Snapshot, restored: SavedState, sta
         with _opened(copy) as lost:
             accounts = AccountComparison(restored, lost, now_ms)
             revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
-            return Differences(list(reach.differences(restored, lost, newer.host, settings)),
-                               list(_locked_out(restored, lost, accounts)), 0, newer.id, revocations)
+            return Differences(
+                list(reach.differences(restored, lost, newer.host, settings)),
+                list(_locked_out(restored, lost, accounts)),
+                0,
+                newer.id,
+                revocations,
+            )
     finally:
         discard(str(copy))
 
 
 def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountComparison) -> Iterator[str]:
     def admins(state: SavedState) -> set[str]:
-        return {*state.by_key("SELECT name, 1 FROM admins", level=levels.ADMIN_PANEL),
-                *state.by_key("SELECT 'token:' || name, 1 FROM admin_tokens")}
+        return {
+            *state.by_key("SELECT name, 1 FROM admins", level=levels.ADMIN_PANEL),
+            *state.by_key("SELECT 'token:' || name, 1 FROM admin_tokens"),
+        }
 
     def users(state: SavedState) -> set[str]:
         return {name for name, fields in state.users.items() if fields["enabled"]}
@@ -166,17 +185,25 @@ def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountCompari
 
 
 def _ended_invitations(restored: SavedState) -> Iterator[str]:
-    rows = restored.rows("SELECT name FROM password_tokens CROSS JOIN users USING (uid) WHERE kind = ? AND "
-                         "expires_ms > ?", INVITATION, restored.state.now_ms, level=levels.RELEASE_0_4)
+    rows = restored.rows(
+        "SELECT name FROM password_tokens CROSS JOIN users USING (uid) WHERE kind = ? AND expires_ms > ?",
+        INVITATION,
+        restored.state.now_ms,
+        level=levels.RELEASE_0_4,
+    )
     if rows:
-        yield (f"The invitations of these users no longer work: {some_of({name for name, in rows})}. Repeat them with "
-               "raftmft user invite once the cluster is resumed.")
+        yield (
+            f"The invitations of these users no longer work: {some_of({name for (name,) in rows})}. Repeat them with "
+            "raftmft user invite once the cluster is resumed."
+        )
 
 
 def _unknown_changes(what: str) -> str:
-    return (f"Changes after {what} are not known. Users who were removed or disabled since then can log in again, and "
-            "old passwords and revoked keys, tokens and links work again. Repeat those revocations before clients can "
-            "connect.")
+    return (
+        f"Changes after {what} are not known. Users who were removed or disabled since then can log in again, and "
+        "old passwords and revoked keys, tokens and links work again. Repeat those revocations before clients can "
+        "connect."
+    )
 
 
 @contextmanager

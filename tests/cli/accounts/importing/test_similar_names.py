@@ -18,10 +18,15 @@ def matched(folder: Path, cells: list[str], existing: set[str]) -> Findings:
     return found
 
 
-@pytest.mark.parametrize(("cells", "existing", "wanted"), [
-    (["PARTNERS", "partners, Partners"], {"partners"}, ["partners", "partners"]),
-    (["BU\u0308RO", "STRASSE"], {"büro", "Straße"}, ["büro", "Straße"]),
-    (["Sales", "sales"], {"Sales", "sales"}, ["Sales", "sales"]), (["new", "NEW"], set(), ["new", "new"])])
+@pytest.mark.parametrize(
+    ("cells", "existing", "wanted"),
+    [
+        (["PARTNERS", "partners, Partners"], {"partners"}, ["partners", "partners"]),
+        (["BU\u0308RO", "STRASSE"], {"büro", "Straße"}, ["büro", "Straße"]),
+        (["Sales", "sales"], {"Sales", "sales"}, ["Sales", "sales"]),
+        (["new", "NEW"], set(), ["new", "new"]),
+    ],
+)
 def test_groups_match_in_any_case(tmp_path: Path, cells: list[str], existing: set[str], wanted: list[str]) -> None:
     found = matched(tmp_path, cells, existing)
     assert [account.fields["groups"] for account in found.users.values()] == [[name] for name in wanted]

@@ -65,8 +65,9 @@ class Site(Cluster):
         """Returns the reason of each conflict and the state of each other difference, by name and field."""
         self.report = send(cast(Any, self), found_in(file, tree=tree), dry_run=dry_run, **choices)
         without_secrets(str(self.report))
-        return {f"{one['name']} {one['field']}".strip(): one["reason"] or one["state"]
-                for one in self.report["differences"]}
+        return {
+            f"{one['name']} {one['field']}".strip(): one["reason"] or one["state"] for one in self.report["differences"]
+        }
 
     def sync(self, *users: Fields, **choices: Any) -> dict[str, str]:
         return self.imports(dump(self.files, *users), sync=True, **choices)
@@ -82,11 +83,25 @@ def site(tmp_path: Path) -> Site:
 
 def test_every_difference_is_reported_and_a_sync_matches_a_fresh_import(site: Site, tmp_path: Path) -> None:
     site.sync(user(password=HASH, public_keys=[KEY], max_sessions=2))
-    before, file = site.shown(), dump(tmp_path, user(
-        password=HASHES["bcrypt"], public_keys=[OTHER_KEY], expiration_date=10**12, groups=[{"name": "g", "type": 3}],
-        virtual_folders=[POOL | {"quota_size": 5}], filters={
-            "allowed_ip": ["10.0.0.0/8"], "denied_protocols": ["FTP"], "two_factor_protocols": ["SSH"],
-            "start_directory": "/pool"}))
+    before, file = (
+        site.shown(),
+        dump(
+            tmp_path,
+            user(
+                password=HASHES["bcrypt"],
+                public_keys=[OTHER_KEY],
+                expiration_date=10**12,
+                groups=[{"name": "g", "type": 3}],
+                virtual_folders=[POOL | {"quota_size": 5}],
+                filters={
+                    "allowed_ip": ["10.0.0.0/8"],
+                    "denied_protocols": ["FTP"],
+                    "two_factor_protocols": ["SSH"],
+                    "start_directory": "/pool",
+                },
+            ),
+        ),
+    )
     fields = "password_hash keys max_sessions expires groups grants networks protocols enabled start_directory".split()
     pending = dict.fromkeys(["pool quota_bytes", *(f"acme {field}" for field in fields)], "pending")
     assert site.imports(file) == site.imports(file, sync=True, dry_run=True) == pending and site.shown() == before
@@ -180,7 +195,9 @@ def test_plaintext_passwords_are_compared_and_missing_columns_remove_nothing(sit
     site.caller = Caller("root", "operator")
     assert not site.imports(table, dry_run=True)
     assert site.imports(write(table, "user\nacme\n"), sync=True) == {
-        "acme enabled": NOT_READ, "acme password_hash": NOT_READ}
+        "acme enabled": NOT_READ,
+        "acme password_hash": NOT_READ,
+    }
     site.imports(write(table, f"user,password\nacme,{SECRET} again\n"), sync=True)
     assert password_matches(site.shown()["password_hash"], f"{SECRET} again")
     site.imports(write(table, "user,password\nacme,weak\n"), sync=True)
@@ -188,8 +205,10 @@ def test_plaintext_passwords_are_compared_and_missing_columns_remove_nothing(sit
 
 
 def test_a_sync_keeps_the_keys_of_unread_files_and_filtered_out_users(site: Site, tmp_path: Path) -> None:
-    passwd = write(tmp_path / "etc/passwd", "".join(
-        f"{name}:!:{uid}:100::/home/{name}:/bin/sh\n" for uid, name in enumerate("abcd", 1000)))
+    passwd = write(
+        tmp_path / "etc/passwd",
+        "".join(f"{name}:!:{uid}:100::/home/{name}:/bin/sh\n" for uid, name in enumerate("abcd", 1000)),
+    )
     keys = {name: write(tmp_path / f"home/{name}/.ssh/authorized_keys", KEY) for name in "abcd"}
     site.imports(passwd)
     shutil.rmtree(tmp_path / "home/b")
@@ -197,8 +216,12 @@ def test_a_sync_keeps_the_keys_of_unread_files_and_filtered_out_users(site: Site
     keys["c"].mkdir()
     keys["d"].unlink()
     assert site.imports(passwd, Tree(min_uid=1001), sync=True, complete=True) == {
-        "a": "it is left out by --min-uid", "b keys": NOT_READ, "c keys": NOT_READ, "d keys": "applied",
-        "d enabled": "applied"}
+        "a": "it is left out by --min-uid",
+        "b keys": NOT_READ,
+        "c keys": NOT_READ,
+        "d keys": "applied",
+        "d enabled": "applied",
+    }
 
 
 def test_a_user_stays_disabled_if_the_file_with_its_restriction_was_not_read(site: Site, tmp_path: Path) -> None:
@@ -234,8 +257,9 @@ def test_below_level_14_an_import_adds_and_compares_but_does_not_sync(tmp_path: 
 
 def test_a_concurrent_change_is_not_overwritten(site: Site) -> None:
     site.sync(user())
-    work = Reconciliation(site.machine.catalog, found_in(dump(site.files, user(max_sessions=1))), Choices(sync=True),
-                          dry_run=False)
+    work = Reconciliation(
+        site.machine.catalog, found_in(dump(site.files, user(max_sessions=1))), Choices(sync=True), dry_run=False
+    )
     work.plan(("all",))
     site.edit("acme", max_sessions=2)
     with pytest.raises(Rejected, match="changed during the import"):

@@ -61,7 +61,8 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
     await site.invite()
     token, before = site.mailed_token(), site.machine.applied
     assert await site.ask(m.ShowPasswordLink(token, ADDRESS)) == m.PasswordLink(
-        "ann", True, False, 3, 1, "Use at least 3 characters. Do not include your user name.")
+        "ann", True, False, 3, 1, "Use at least 3 characters. Do not include your user name."
+    )
     assert [await redeem(site, token, refused) for refused in ("", "no", "old")] == ["invalid"] * 3
     assert await redeem(site, token[:-1]) == "not_found" and site.machine.applied == before
 
@@ -97,7 +98,9 @@ async def test_a_reset_ends_password_sessions_and_lists_the_remaining_access(sit
     with pytest.raises(Rejected):
         await site.sign_ins.verify("", cookie, ADDRESS)
     assert [record["target"] for record in site.machine.audit.query(kind="admin", user="ann")][-2:] == [
-        "password reset requested: mail to ann@example.org", "user set ann: password, by reset"]
+        "password reset requested: mail to ann@example.org",
+        "user set ann: password, by reset",
+    ]
 
 
 async def test_a_reset_needs_the_second_factor_and_then_signs_in(site: Site) -> None:
@@ -118,9 +121,14 @@ async def test_a_reset_needs_the_second_factor_and_then_signs_in(site: Site) -> 
 
 
 async def test_the_reply_to_a_request_is_the_same_for_everyone_and_precedes_any_commit(site: Site) -> None:
-    ineligible = {"disabled": {"enabled": False}, "ldap": {"directory": "corp"}, "sftp": {"protocols": "sftp"},
-                  "expired": {"expires": "2020-01-01T00:00:00Z"}, "elsewhere": {"networks": "198.51.100.0/24"},
-                  "unreachable": {"email": ""}}
+    ineligible = {
+        "disabled": {"enabled": False},
+        "ldap": {"directory": "corp"},
+        "sftp": {"protocols": "sftp"},
+        "expired": {"expires": "2020-01-01T00:00:00Z"},
+        "elsewhere": {"networks": "198.51.100.0/24"},
+        "unreachable": {"email": ""},
+    }
     for name, fields in ineligible.items():
         site.change("add", "user", name, **{"password_hash": OLD_HASH, "email": f"{name}@example.org", **fields})
     for name in ("nobody", "newcomer", *ineligible):

@@ -52,7 +52,8 @@ class Node(World):
         self.logins, self.vault = Logins(self.state, self, "id-n1", self.key), Vault(self.state, self, self.key)
         self.sign_ins = sign_ins.SignIns(self.state, self, self.logins)
         self.routes = Routes(
-            self.sign_ins, SingleSignOn(self.state, self, self.logins, self.sign_ins, self.vault, self.key))
+            self.sign_ins, SingleSignOn(self.state, self, self.logins, self.sign_ins, self.vault, self.key)
+        )
 
     def key(self) -> bytes:
         return bytes(32)
@@ -102,11 +103,19 @@ async def test_every_refusal_looks_alike_and_only_the_audit_log_has_the_reason(t
     answers = {await node.sign_in(password="wrong"), await node.sign_in("nobody"), await node.sign_in(new="chosen")}
     node.set("ann", protocols="https")
     seed = (await node.logins.codes.enable("ann", None, ""))["secret"]
-    answers |= {await node.sign_in(), await node.sign_in(code=code(seed, 5)),
-                await node.sign_in(password="wrong", code=code(seed))}
+    answers |= {
+        await node.sign_in(),
+        await node.sign_in(code=code(seed, 5)),
+        await node.sign_in(password="wrong", code=code(seed)),
+    }
     assert answers == {("unauthenticated", sign_ins.REFUSED)}
-    assert await node.refusals() == ["wrong password, 2 times", "unknown user", "protocol not allowed",
-                                     "password without second factor", "wrong one-time code"]
+    assert await node.refusals() == [
+        "wrong password, 2 times",
+        "unknown user",
+        "protocol not allowed",
+        "password without second factor",
+        "wrong one-time code",
+    ]
 
     now = code(seed)
     assert (await node.sign_in(code=now))[0] == "must_change_password"
@@ -151,14 +160,29 @@ async def test_a_code_that_is_not_checked_counts_like_a_wrong_password(tmp_path:
 async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tmp_path: Path) -> None:
     node = Node(tmp_path, RELEASE_0_4)
     node.ok(c.ConfigSet("guess.ban_after", "0"))
-    emails = {"Bob@x.example": "", "job": "bob@x.example", "Eve@x.example": "", "eve@x.example": "",
-              "eve": "eve@x.example", "a": "desk@x.example", "b": "Desk@x.example", "idn": "i@xn--mller-kva.example"}
+    emails = {
+        "Bob@x.example": "",
+        "job": "bob@x.example",
+        "Eve@x.example": "",
+        "eve@x.example": "",
+        "eve": "eve@x.example",
+        "a": "desk@x.example",
+        "b": "Desk@x.example",
+        "idn": "i@xn--mller-kva.example",
+    }
     for name, email in emails.items():
         node.ok(c.UserAdd(name, HASH))
         node.set(name, email=email)
     node.set("ann", email="Ann@x.example")
-    for typed, user in {"aNN@X.example": "ann", "Ann": None, "bob@x.example": "Bob@x.example", "EVE@x.example": None,
-                        "Eve@x.example": "Eve@x.example", "desk@x.example": None, "I@Müller.example": "idn"}.items():
+    for typed, user in {
+        "aNN@X.example": "ann",
+        "Ann": None,
+        "bob@x.example": "Bob@x.example",
+        "EVE@x.example": None,
+        "Eve@x.example": "Eve@x.example",
+        "desk@x.example": None,
+        "I@Müller.example": "idn",
+    }.items():
         answer = await node.sign_in(typed)
         assert await node.user_of(answer) == user if user else answer == ("unauthenticated", sign_ins.REFUSED), typed
     assert not (await node.logins.check("Ann@x.example", "right", ADDRESS)).credential  # SFTP
@@ -187,8 +211,8 @@ async def test_below_the_feature_level_nothing_is_proposed(tmp_path: Path) -> No
 
 
 async def test_a_busy_session_ends_when_its_sign_in_expires(
-        tmp_path: Path, nursery: trio.Nursery, mock_clock: trio.testing.MockClock,
-        monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path: Path, nursery: trio.Nursery, mock_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node, start_ms = Node(tmp_path), now_ms()
     node.clock = lambda: start_ms + int(1000 * trio.current_time())
     monkeypatch.setattr(sign_ins, "now_ms", node.clock)
@@ -209,8 +233,9 @@ async def test_a_directory_user_signs_in_and_loses_the_sign_in_when_disabled_the
     (tmp_path / "slapd").mkdir()
     with Slapd(tmp_path / "slapd") as slapd:
         api = Client(DirectoriesApi(node.state, node, node.logins.directories).operations())
-        await api.do("POST", "/api/v1/directories",
-                     slapd.fields(name="corp", bind_password=BIND_PASSWORD, cache_seconds=0))
+        await api.do(
+            "POST", "/api/v1/directories", slapd.fields(name="corp", bind_password=BIND_PASSWORD, cache_seconds=0)
+        )
         dn = slapd.person("eve")
         assert (await node.sign_in("eve", "wrong"))[0] == "unauthenticated"
         cookie = await node.sign_in("Eve")
@@ -313,8 +338,11 @@ async def test_other_logins_of_a_member_who_must_enroll_are_refused_without_coun
     assert (await node.logins.check("ann", "right", ADDRESS)).needs_code, "as for a wrong password"
     credential = node.machine.users.get("ann").credential
     basic = c.ProtocolLogin("id-n1", 1, "ann", ADDRESS, "password", credential, protocol="https")
-    for login in (node.logins.password("ann", "right", ADDRESS, "chosen"), node.logins.protocol_login(basic),
-                  node.logins.login("ann", ADDRESS, "password", credential, code="")):
+    for login in (
+        node.logins.password("ann", "right", ADDRESS, "chosen"),
+        node.logins.protocol_login(basic),
+        node.logins.login("ann", ADDRESS, "password", credential, code=""),
+    ):
         with pytest.raises(Rejected, match=NOT_ENROLLED):
             await login
     assert node.machine.users.get("ann").password_hash == HASH and await failures(node) == 0

@@ -34,7 +34,11 @@ async def test_a_webhook_gets_a_signed_message_that_is_marked_and_the_test_is_au
     options = {"url": f"{url}/private", "secret": "sesame"}
     assert "certificate is not trusted" in (await w.test("webhook", options))["text"]
     assert await w.test("webhook", options | {"ca": CA_PEM}, rule="r") == {
-        "ok": True, "text": "HTTP 204 OK", "host_key": "", "member": "n1"}
+        "ok": True,
+        "text": "HTTP 204 OK",
+        "host_key": "",
+        "member": "n1",
+    }
     [(_, headers, body)] = got
     assert headers["raftmft-test"] == "true" and headers["webhook-signature"] and json.loads(body)["event"] == "test"
     assert [type(one) for one in w.commands] == [AdminDid] * 2
@@ -43,8 +47,11 @@ async def test_a_webhook_gets_a_signed_message_that_is_marked_and_the_test_is_au
 
 async def test_a_stored_secret_is_used_only_for_its_unchanged_action(w, nursery):
     (url, got), (other, got_elsewhere) = await receiver(nursery), await receiver(nursery)
-    await w.api.do("POST", "/api/v1/rules",
-                   {"name": "r", "on": ["login"], "actions": [f"webhook url={url} headers='Token: sesame'"]})
+    await w.api.do(
+        "POST",
+        "/api/v1/rules",
+        {"name": "r", "on": ["login"], "actions": [f"webhook url={url} headers='Token: sesame'"]},
+    )
     [step] = (await w.api.get("/api/v1/rules/r"))["steps"]
     assert (await w.api.do("POST", ROUTE, {"rule": "r", "step": step}))["ok"] and got[0][1]["token"] == "sesame"
     for body in ({"rule": "r", "step": step | {"options": {"url": other}}}, {"rule": "other", "step": step}):
@@ -101,8 +108,14 @@ async def test_only_an_allowed_program_runs_and_gets_the_sample(w):
     assert "does not allow this program" in (await w.test("command", {"run": "/bin/true"}))["text"]
 
 
-@pytest.mark.parametrize(("status", "text"), [("204 OK", "accepted as clean"), ("500 Oh", "not a verdict"),
-                                              ("406 No\r\nContent-Length: 0", "refused the harmless sample")])
+@pytest.mark.parametrize(
+    ("status", "text"),
+    [
+        ("204 OK", "accepted as clean"),
+        ("500 Oh", "not a verdict"),
+        ("406 No\r\nContent-Length: 0", "refused the harmless sample"),
+    ],
+)
 async def test_an_inspector_scans_the_sample(w, nursery, status, text):
     url, got = await receiver(nursery, status)
     result = await w.test("http", {"url": url}, inspect=True)
@@ -122,8 +135,13 @@ async def test_a_push_shows_an_unknown_host_key_and_then_logs_in_without_writing
 
 async def test_a_file_action_checks_its_target(w):
     w.ok(c.UserAdd("ann"))
-    texts = {"/ann/": "/ann exists", "/ann/new/{{date}}/": "/ann/new will be created", "/:f/{{user}}/": "no folder f",
-             "/{{user}}/done/": "depends on the event", "done/": "/raftmft-test/done/raftmft-test.txt"}
+    texts = {
+        "/ann/": "/ann exists",
+        "/ann/new/{{date}}/": "/ann/new will be created",
+        "/:f/{{user}}/": "no folder f",
+        "/{{user}}/done/": "depends on the event",
+        "done/": "/raftmft-test/done/raftmft-test.txt",
+    }
     for to, text in texts.items():
         result = await w.test("move", {"to": to})
         assert text in result["text"] and result["ok"] == (":f" not in to)

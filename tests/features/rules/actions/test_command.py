@@ -58,9 +58,16 @@ def test_an_invalid_command_line_is_refused_when_the_rule_is_set(run: str) -> No
         checked("command", run=run)
 
 
-@pytest.mark.parametrize(("text", "told"), [
-    ("echo a; echo why >&2; exit 3", "status 3: why"), ("exit 65", "status 65"), ("kill -9 $$", "signal 9"),
-    ("yes", "more than 1 MiB"), ("yes >&2", "more than 1 MiB")])
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("echo a; echo why >&2; exit 3", "status 3: why"),
+        ("exit 65", "status 65"),
+        ("kill -9 $$", "signal 9"),
+        ("yes", "more than 1 MiB"),
+        ("yes >&2", "more than 1 MiB"),
+    ],
+)
 async def test_a_failure_is_reported(text: str, told: str) -> None:
     with pytest.raises(Failed, match=told) as failure:
         await script(allowed(), text)
@@ -107,7 +114,8 @@ async def test_a_program_runs_only_as_the_configured_user() -> None:
 
 
 async def test_an_unprivileged_node_starts_programs_through_systemd(
-        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def activate() -> None:
         with (await listener.accept())[0] as connection:
             await trio.run_process(running.SUPERVISOR, stdin=connection)

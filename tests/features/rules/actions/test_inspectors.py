@@ -26,14 +26,28 @@ def blocked(*headers, body="<h1>Blocked</h1>"):
     return icap(*headers, http="403 Forbidden", body=body)
 
 
-NO_THREAT = ("X-Virus-ID: no threats", "X-Virus-ID: Clean", "X-Virus-ID: none", "X-Virus-ID: -",
-             "X-Virus-ID: No virus found.", "X-Infection-Found: Type=0; Resolution=0; Threat=;",
-             "X-Violations-Found: 0", "X-FSecure-Scan-Result: clean", "X-Response-Info: Allowed")
-UNSCANNED = ("X-Infection-Found: Type=2; Resolution=2; Threat=Decomposer 17;\r\nX-Virus-ID: Decomposer 17",
-             "X-Infection-Found: Type=0; Resolution=2; Threat=Heuristics.Limits.Exceeded.MaxFileSize;",
-             "X-Virus-ID: Heuristics.Encrypted.Zip", "X-Virus-ID: ScanError", "X-Virus-ID: Password protected",
-             "X-Violations-Found: 1\r\n\ta.zip\r\n\tContainer size violation\r\n\t0\r\n\t0",
-             "X-Response-Desc: Scan timeout", "X-Block-Reason: Archive not supported", "X-Error-Code: 7")
+NO_THREAT = (
+    "X-Virus-ID: no threats",
+    "X-Virus-ID: Clean",
+    "X-Virus-ID: none",
+    "X-Virus-ID: -",
+    "X-Virus-ID: No virus found.",
+    "X-Infection-Found: Type=0; Resolution=0; Threat=;",
+    "X-Violations-Found: 0",
+    "X-FSecure-Scan-Result: clean",
+    "X-Response-Info: Allowed",
+)
+UNSCANNED = (
+    "X-Infection-Found: Type=2; Resolution=2; Threat=Decomposer 17;\r\nX-Virus-ID: Decomposer 17",
+    "X-Infection-Found: Type=0; Resolution=2; Threat=Heuristics.Limits.Exceeded.MaxFileSize;",
+    "X-Virus-ID: Heuristics.Encrypted.Zip",
+    "X-Virus-ID: ScanError",
+    "X-Virus-ID: Password protected",
+    "X-Violations-Found: 1\r\n\ta.zip\r\n\tContainer size violation\r\n\t0\r\n\t0",
+    "X-Response-Desc: Scan timeout",
+    "X-Block-Reason: Archive not supported",
+    "X-Error-Code: 7",
+)
 ICAP_CASES = [
     *((icap(header, status="204 OK"), *CLEAN) for header in (*NO_THREAT, "X-Virus-ID:", "X-Response-Desc: No errors")),
     (icap(NO_THREAT[0], http="200 OK", body="DATA"), *CLEAN),
@@ -42,8 +56,10 @@ ICAP_CASES = [
     (icap("X-Response-Info: Blocked", status="204 OK"), Failed, "both accepted and blocked"),
     *((blocked(header), Failed, "could not scan") for header in UNSCANNED),
     (icap("X-Response-Desc: Core busy", status="204 OK"), Failed, "Core busy"),
-    *((icap(http=f"{status} So", body="page"), Failed, f"HTTP {status}")
-      for status in (206, 302, 400, 401, 404, 407, 413, 429, 500, 503)),
+    *(
+        (icap(http=f"{status} So", body="page"), Failed, f"HTTP {status}")
+        for status in (206, 302, 400, 401, 404, 407, 413, 429, 500, 503)
+    ),
     (icap(http="403 LicenseExpired"), Failed, "LicenseExpired"),
     (blocked(body="<p>The engine is unavailable</p>"), Failed, "unavailable"),
     (icap(http="200 OK", body="Internal error"), Failed, "error"),
@@ -73,21 +89,27 @@ async def inspect(name, work, raised, why, **given):
         await INSPECTORS[name].perform(options, work)
 
 
-@pytest.mark.parametrize(("name", "answer", "raised", "why"), [
-    ("icap", b"ICAP/1.0 204 Unmodified\r\n\r\n", None, None),
-    ("icap", BACK + b"1\r\nD\r\n3\r\nATA\r\n0\r\n\r\n", None, None),
-    ("icap", BACK + b"4\r\nPAGE\r\n0\r\n\r\n", Objection, "blocks"),
-    ("icap", BACK.replace(b"1.1 200", b"1.1 403"), Objection, "blocks"),
-    ("icap", b"ICAP/1.0 200 OK\r\nX-Infection-Found: Type=0; Threat=Flu;\r\n\r\n", Objection, "^Flu$"),
-    ("icap", BACK + b"4\r\nDA", Failed, "closed the connection"),
-    ("icap", b"ICAP/1.0 500 Error\r\n\r\n", Failed, "500"),
-    ("icap", b"HTTP/1.1 204 OK\r\n\r\n", Failed, "not ICAP"),
-    pytest.param("icap", b"x" * 200_000, Failed, "not ICAP", id="endless"),
-    *(pytest.param("icap", *case, id=f"icap-{number}") for number, case in enumerate(ICAP_CASES)),
-    ("http", b"HTTP/1.1 204 OK\r\n\r\n", None, None),
-    ("http", b"HTTP/1.1 422 No\r\n\r\nno header\nmore", Objection, "^no header$"),
-    *(("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "not a verdict")
-      for status in (202, 302, 401, 403, 404, 407, 413, 429, 500))])
+@pytest.mark.parametrize(
+    ("name", "answer", "raised", "why"),
+    [
+        ("icap", b"ICAP/1.0 204 Unmodified\r\n\r\n", None, None),
+        ("icap", BACK + b"1\r\nD\r\n3\r\nATA\r\n0\r\n\r\n", None, None),
+        ("icap", BACK + b"4\r\nPAGE\r\n0\r\n\r\n", Objection, "blocks"),
+        ("icap", BACK.replace(b"1.1 200", b"1.1 403"), Objection, "blocks"),
+        ("icap", b"ICAP/1.0 200 OK\r\nX-Infection-Found: Type=0; Threat=Flu;\r\n\r\n", Objection, "^Flu$"),
+        ("icap", BACK + b"4\r\nDA", Failed, "closed the connection"),
+        ("icap", b"ICAP/1.0 500 Error\r\n\r\n", Failed, "500"),
+        ("icap", b"HTTP/1.1 204 OK\r\n\r\n", Failed, "not ICAP"),
+        pytest.param("icap", b"x" * 200_000, Failed, "not ICAP", id="endless"),
+        *(pytest.param("icap", *case, id=f"icap-{number}") for number, case in enumerate(ICAP_CASES)),
+        ("http", b"HTTP/1.1 204 OK\r\n\r\n", None, None),
+        ("http", b"HTTP/1.1 422 No\r\n\r\nno header\nmore", Objection, "^no header$"),
+        *(
+            ("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "not a verdict")
+            for status in (202, 302, 401, 403, 404, 407, 413, 429, 500)
+        ),
+    ],
+)
 def test_scanner_responses_are_mapped_to_verdicts(name, answer, raised, why):
     async def handle(stream):
         asked = b""
@@ -102,15 +124,23 @@ def test_scanner_responses_are_mapped_to_verdicts(name, answer, raised, why):
             port = await serve(nursery, handle)
             await inspect(name, job(NAMES[1], b"DATA"), raised, why, url=f"{name}://127.0.0.1:{port}/scan")
             nursery.cancel_scope.cancel()
+
     trio.run(main)
 
 
-@pytest.mark.parametrize(("script", "raised", "why"), [
-    ("grep -q content", None, None), ("cat; exit 1", Objection, "^content$"), ("echo no; exit 2", Failed, "status 2"),
-    ("echo crashed >&2; exit 1", Failed, "crashed"), ("echo no; exit 127", Failed, "status 127"),
-    ("echo no; kill -9 $$", Failed, "signal 9"),
-    ("echo stream: Heuristics.Limits.Exceeded.MaxScanSize FOUND; exit 1", Failed, "could not scan"),
-    ("echo stream: Heuristics.Encrypted.Zip FOUND; echo stream: Flu FOUND; exit 1", Objection, "FOUND")])
+@pytest.mark.parametrize(
+    ("script", "raised", "why"),
+    [
+        ("grep -q content", None, None),
+        ("cat; exit 1", Objection, "^content$"),
+        ("echo no; exit 2", Failed, "status 2"),
+        ("echo crashed >&2; exit 1", Failed, "crashed"),
+        ("echo no; exit 127", Failed, "status 127"),
+        ("echo no; kill -9 $$", Failed, "signal 9"),
+        ("echo stream: Heuristics.Limits.Exceeded.MaxScanSize FOUND; exit 1", Failed, "could not scan"),
+        ("echo stream: Heuristics.Encrypted.Zip FOUND; echo stream: Flu FOUND; exit 1", Objection, "FOUND"),
+    ],
+)
 def test_the_exit_status_of_a_command_is_mapped_to_a_verdict(script, raised, why):
     work = job(commands=("/bin/sh",), command_user=str(os.geteuid()))
     trio.run(lambda: inspect("command", work, raised, why, run=f"/bin/sh -c '{script}'"))

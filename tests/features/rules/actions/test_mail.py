@@ -47,8 +47,15 @@ async def test_starttls_never_falls_back_to_plain_text(listen: Any) -> None:
 @pytest.mark.parametrize("code", [451, 554])
 @pytest.mark.parametrize("stage", ["greeting", "EHLO", "AUTH", "MAIL", "RCPT", "DATA", "."])
 async def test_only_a_5xx_reply_is_final_at_every_stage(nursery: trio.Nursery, stage: str, code: int) -> None:
-    script = {"greeting": "220 hello", "EHLO": "250-hello\r\n250 AUTH PLAIN LOGIN", "AUTH": "235 ok", "MAIL": "250 ok",
-              "RCPT": "250 ok", "DATA": "354 go on", ".": "250 ok"}
+    script = {
+        "greeting": "220 hello",
+        "EHLO": "250-hello\r\n250 AUTH PLAIN LOGIN",
+        "AUTH": "235 ok",
+        "MAIL": "250 ok",
+        "RCPT": "250 ok",
+        "DATA": "354 go on",
+        ".": "250 ok",
+    }
 
     async def refuse_and_hang_up(plain: trio.SocketStream) -> None:
         stream = trio.SSLStream(plain, server_tls(), server_side=True)
@@ -83,7 +90,8 @@ async def test_retries_go_only_to_deferred_recipients_and_a_manual_retry_to_refu
 
 @pytest.mark.parametrize(("reply", "retried"), [("451 later", ["250@b", "450@b"]), ("554 spam", ["450@b"])])
 async def test_a_reply_to_data_applies_only_to_the_accepted_recipients(
-        listen: Any, reply: str, retried: list[str]) -> None:
+    listen: Any, reply: str, retried: list[str]
+) -> None:
     post = Post(listen)
     post.replies["DATA"] = reply
     for _ in range(2):
@@ -101,8 +109,9 @@ async def test_progress_has_space_for_the_longest_addresses_and_replies(listen: 
     assert post.asked == ["450@b"]
 
 
-async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any, nursery: trio.Nursery,
-                                                                   mock_clock: trio.testing.MockClock) -> None:
+async def test_saving_progress_is_retried_and_its_failure_reported(
+    listen: Any, nursery: trio.Nursery, mock_clock: trio.testing.MockClock
+) -> None:
     async def end_the_pause() -> None:
         await trio.testing.wait_all_tasks_blocked()
         mock_clock.jump(mail.SAVE_AGAIN_S)
@@ -119,8 +128,16 @@ async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any, 
     assert "duplicates" not in str(await post.failure(to="250@b, 550@b")) and post.progress
 
 
-@pytest.mark.parametrize("given", [{"to": "{{user}}@b"}, {"from": "a@b\nBcc: c@d"}, {"server": "smtp://h"},
-                                   {"tls": "maybe"}, {"password": "p", "user": "u", "tls": "no"}])
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"to": "{{user}}@b"},
+        {"from": "a@b\nBcc: c@d"},
+        {"server": "smtp://h"},
+        {"tls": "maybe"},
+        {"password": "p", "user": "u", "tls": "no"},
+    ],
+)
 def test_an_invalid_option_is_named_when_the_rule_is_set(given: dict[str, str]) -> None:
     with pytest.raises(ValueError, match=next(iter(given))):
         checked("mail", **{"server": "h", "from": "a@b", "to": "c@d", **given})

@@ -34,13 +34,20 @@ class Partner:
         self.home = Path(home)
         (self.home / "gpg-agent.conf").write_text("s2k-count 65536\ndisable-scdaemon\n")
         self.public, self.private, self.key_ids = {}, {}, {}
-        for name, settings in (("ours", "default never"), ("partner", "default never"), ("stranger", "default never"),
-                               ("revoked", "default never"), ("expired", "default 1y"), ("signonly", "sign never")):
+        for name, settings in (
+            ("ours", "default never"),
+            ("partner", "default never"),
+            ("stranger", "default never"),
+            ("revoked", "default never"),
+            ("expired", "default 1y"),
+            ("signonly", "sign never"),
+        ):
             algorithm = "ed25519" if name == "signonly" else "future-default"
             self(f"--faked-system-time 20200101T000000! --quick-generate-key {name} {algorithm} {settings}")
             self.public[name] = self(f"-a --export {name}").decode()
-            self.key_ids[name] = re.findall(r"^[ps]ub:(?:[^:]*:){3}(\w+)", self(f"--with-colons -k {name}").decode(),
-                                            re.MULTILINE)
+            self.key_ids[name] = re.findall(
+                r"^[ps]ub:(?:[^:]*:){3}(\w+)", self(f"--with-colons -k {name}").decode(), re.MULTILINE
+            )
         for name in ("ours", "partner", "expired"):
             self.private[name] = self(f"-a --export-secret-keys {name}").decode()
         self.public["revoked"] += self.revocation("revoked")
@@ -51,9 +58,24 @@ class Partner:
         return certificate.read_text().partition("\n:")[2]
 
     def __call__(self, words, data=b""):
-        return subprocess.run(["gpg", "--homedir", self.home, "--batch", "--pinentry-mode", "loopback", "--passphrase",
-                               "word", "--trust-model", "always", *words.split()],
-                              input=data, capture_output=True, check=True).stdout
+        return subprocess.run(
+            [
+                "gpg",
+                "--homedir",
+                self.home,
+                "--batch",
+                "--pinentry-mode",
+                "loopback",
+                "--passphrase",
+                "word",
+                "--trust-model",
+                "always",
+                *words.split(),
+            ],
+            input=data,
+            capture_output=True,
+            check=True,
+        ).stdout
 
     def wrap(self, packets):
         """Encrypts packets that were built by hand."""
@@ -114,23 +136,36 @@ def test_options_are_checked(gpg):
         checked("decrypt", key=gpg.private["ours"], mdc="perhaps")
 
 
-@pytest.mark.parametrize(("words", "data"), [
-    ("-r ours -u partner --textmode -a", RECORDS),
-    ("-R stranger -R ours -u stranger -u partner -z0", DATA),
-    *(pytest.param(words, data, marks=soak) for words, data in (
-        ("-r stranger -r ours -u partner -u stranger", b""), (f"{PAST} -r ours -u expired -u partner", DATA),
-        *((f"-r ours -u partner --compress-algo {name}", DATA * 9) for name in ("zip", "zlib", "bzip2"))))],
-    ids=lambda value: value if isinstance(value, str) else len(value))
+@pytest.mark.parametrize(
+    ("words", "data"),
+    [
+        ("-r ours -u partner --textmode -a", RECORDS),
+        ("-R stranger -R ours -u stranger -u partner -z0", DATA),
+        *(
+            pytest.param(words, data, marks=soak)
+            for words, data in (
+                ("-r stranger -r ours -u partner -u stranger", b""),
+                (f"{PAST} -r ours -u expired -u partner", DATA),
+                *((f"-r ours -u partner --compress-algo {name}", DATA * 9) for name in ("zip", "zlib", "bzip2")),
+            )
+        ),
+    ],
+    ids=lambda value: value if isinstance(value, str) else len(value),
+)
 def test_decrypt_delivers_the_exact_bytes(gpg, words, data):
     keys = gpg.private["expired"] + gpg.private["ours"]
     assert gpg.decrypt(gpg(f"{words} -se", data), key=keys, signer=gpg.public["partner"]) == data
 
 
-@pytest.mark.parametrize("packets", [
-    literal(b"a\rb\nc\r\r\n", b"u"),
-    pytest.param(b"\xaft" + bytes(5) + b"a\rb\nc\r\r\n", marks=soak),
-    pytest.param(b"\xca\x03PGP\xa3\x02" + zlib.compress(literal(b"a\rb\nc\r\r\n", b"t")) + b"padding", marks=soak)],
-    ids=["utf-8", "indeterminate length", "marker and padding"])
+@pytest.mark.parametrize(
+    "packets",
+    [
+        literal(b"a\rb\nc\r\r\n", b"u"),
+        pytest.param(b"\xaft" + bytes(5) + b"a\rb\nc\r\r\n", marks=soak),
+        pytest.param(b"\xca\x03PGP\xa3\x02" + zlib.compress(literal(b"a\rb\nc\r\r\n", b"t")) + b"padding", marks=soak),
+    ],
+    ids=["utf-8", "indeterminate length", "marker and padding"],
+)
 def test_text_from_other_programs_keeps_its_line_ends(gpg, packets):
     assert gpg.decrypt(gpg.wrap(packets)) == b"a\rb\nc\r\r\n"
 
@@ -156,38 +191,50 @@ def test_signatures_are_not_checked_without_a_signer(gpg):
 
 
 def cases(suite, soaks):
-    return [pytest.param(*case, id=name, marks=marks)
-            for group, marks in ((suite, ()), (soaks, soak)) for name, case in group.items()]
+    return [
+        pytest.param(*case, id=name, marks=marks)
+        for group, marks in ((suite, ()), (soaks, soak))
+        for name, case in group.items()
+    ]
 
 
-@pytest.mark.parametrize(("make", "cause"), cases({
-    "tampered": (lambda gpg: flipped(gpg("-z0 -r ours -e", DATA), 5000), "manipulated"),
-    "wrong MDC": (lambda gpg: flipped(gpg("-r ours -e", RECORDS), -1), "manipulated"),
-    "truncated": (lambda gpg: gpg("-z0 -r ours -e", DATA)[:-30], "truncated"),
-    "only signed": (lambda gpg: gpg("-s", RECORDS), "not encrypted"),
-    "text": (lambda gpg: RECORDS, "not a PGP"),
-    # gpg --unwrap would make the appended text part of this literal packet, which has no length.
-    "text appended": (lambda gpg: gpg.wrap(b"\xafb" + bytes(5) + RECORDS) + b"more", "other data"),
-    "two literals inside": (lambda gpg: gpg.wrap(literal(b"a") + literal(b"b")), "other data"),
-}, {
-    "literal prepended": (lambda gpg: literal(b"a") + gpg("-r ours -e", RECORDS), "other data"),
-    "literal appended": (lambda gpg: gpg("-r ours -e", RECORDS) + literal(b"a"), "other data"),
-    "text prepended": (lambda gpg: b"hello\n" + gpg("-r ours -e", RECORDS), "not a PGP"),
-    "two messages": (lambda gpg: gpg("-r ours -e", RECORDS) * 2, "other data"),
-    "two armored messages": (lambda gpg: gpg("-a -r ours -e", RECORDS) * 2, "other data"),
-    "clear-signed appended": (lambda gpg: gpg("-a -r ours -e", RECORDS) + gpg("--clearsign", RECORDS), "other data"),
-    "tampered compressed data": (lambda gpg: flipped(gpg("-r ours -e", DATA), 130), "manipulated"),
-    "tampered session key": (lambda gpg: flipped(gpg("-r ours -e", RECORDS), 70), "manipulated"),
-    "only a session key": (lambda gpg: gpg("-r ours -e", RECORDS)[:96], "truncated"),
-    "truncated armor": (lambda gpg: gpg("-a -r ours -e", DATA)[:-200], "truncated"),
-    "truncated without MDC": (lambda gpg: gpg(f"{NO_MDC} -z0 -r ours -e", DATA)[:-30], "truncated"),
-    "clear-signed": (lambda gpg: gpg("--clearsign", RECORDS), "not encrypted"),
-    "stored": (lambda gpg: gpg("--store", DATA), "not encrypted"),
-    "a key": (lambda gpg: gpg.public["ours"].encode(), "not encrypted"),
-    "empty": (lambda gpg: b"", "not a PGP"),
-    "an image": (lambda gpg: b"\x89PNG\r\n\x1a\n" + DATA, "not a PGP"),
-    "no literal inside": (lambda gpg: gpg.wrap(b"\xca\x03PGP"), "damaged"),
-}))
+@pytest.mark.parametrize(
+    ("make", "cause"),
+    cases(
+        {
+            "tampered": (lambda gpg: flipped(gpg("-z0 -r ours -e", DATA), 5000), "manipulated"),
+            "wrong MDC": (lambda gpg: flipped(gpg("-r ours -e", RECORDS), -1), "manipulated"),
+            "truncated": (lambda gpg: gpg("-z0 -r ours -e", DATA)[:-30], "truncated"),
+            "only signed": (lambda gpg: gpg("-s", RECORDS), "not encrypted"),
+            "text": (lambda gpg: RECORDS, "not a PGP"),
+            # gpg --unwrap would make the appended text part of this literal packet, which has no length.
+            "text appended": (lambda gpg: gpg.wrap(b"\xafb" + bytes(5) + RECORDS) + b"more", "other data"),
+            "two literals inside": (lambda gpg: gpg.wrap(literal(b"a") + literal(b"b")), "other data"),
+        },
+        {
+            "literal prepended": (lambda gpg: literal(b"a") + gpg("-r ours -e", RECORDS), "other data"),
+            "literal appended": (lambda gpg: gpg("-r ours -e", RECORDS) + literal(b"a"), "other data"),
+            "text prepended": (lambda gpg: b"hello\n" + gpg("-r ours -e", RECORDS), "not a PGP"),
+            "two messages": (lambda gpg: gpg("-r ours -e", RECORDS) * 2, "other data"),
+            "two armored messages": (lambda gpg: gpg("-a -r ours -e", RECORDS) * 2, "other data"),
+            "clear-signed appended": (
+                lambda gpg: gpg("-a -r ours -e", RECORDS) + gpg("--clearsign", RECORDS),
+                "other data",
+            ),
+            "tampered compressed data": (lambda gpg: flipped(gpg("-r ours -e", DATA), 130), "manipulated"),
+            "tampered session key": (lambda gpg: flipped(gpg("-r ours -e", RECORDS), 70), "manipulated"),
+            "only a session key": (lambda gpg: gpg("-r ours -e", RECORDS)[:96], "truncated"),
+            "truncated armor": (lambda gpg: gpg("-a -r ours -e", DATA)[:-200], "truncated"),
+            "truncated without MDC": (lambda gpg: gpg(f"{NO_MDC} -z0 -r ours -e", DATA)[:-30], "truncated"),
+            "clear-signed": (lambda gpg: gpg("--clearsign", RECORDS), "not encrypted"),
+            "stored": (lambda gpg: gpg("--store", DATA), "not encrypted"),
+            "a key": (lambda gpg: gpg.public["ours"].encode(), "not encrypted"),
+            "empty": (lambda gpg: b"", "not a PGP"),
+            "an image": (lambda gpg: b"\x89PNG\r\n\x1a\n" + DATA, "not a PGP"),
+            "no literal inside": (lambda gpg: gpg.wrap(b"\xca\x03PGP"), "damaged"),
+        },
+    ),
+)
 @pytest.mark.parametrize("mdc", ["no", pytest.param("yes", marks=soak)])
 def test_a_file_that_is_not_one_intact_message_is_refused(gpg, make, cause, mdc):
     assert_fails(cause, gpg.decrypt, make(gpg), mdc=mdc)
@@ -205,9 +252,13 @@ def test_an_aead_message_counts_as_protected(gpg):
     gpg(f"--status-file {gpg.home}/status --show-session-key -d", other)
     cipher = AESOCB3(bytes.fromhex(re.search(r"SESSION_KEY 9:(\w+)", (gpg.home / "status").read_text())[1]))
     header, content = b"\xd4\x01\x09\x02\x10", literal(RECORDS)  # tag, version, AES-256, OCB, chunk size
-    body = (header[1:] + bytes(15) + cipher.encrypt(bytes(15), content, header + bytes(8))
-            + cipher.encrypt((1).to_bytes(15), b"", header + (1).to_bytes(8) + len(content).to_bytes(8)))
-    message = other[:2 + other[1]] + header[:1] + bytes([len(body)]) + body
+    body = (
+        header[1:]
+        + bytes(15)
+        + cipher.encrypt(bytes(15), content, header + bytes(8))
+        + cipher.encrypt((1).to_bytes(15), b"", header + (1).to_bytes(8) + len(content).to_bytes(8))
+    )
+    message = other[: 2 + other[1]] + header[:1] + bytes([len(body)]) + body
     assert gpg.decrypt(message) == RECORDS
     assert_fails("manipulated", gpg.decrypt, flipped(message, -1), mdc="no")
 
@@ -219,30 +270,47 @@ def test_the_limit_applies_after_decompression(gpg):
 @pytest.mark.parametrize("where", ["padding packet", "after an inner stream"])
 def test_data_that_expands_only_to_be_discarded_is_refused(gpg, where):
     zeros = bytes(pgp_packets.MAX_OVERHEAD_BYTES + (1 << 20))
-    packets = (b"\xd5\xff" + len(zeros).to_bytes(4) + zeros + literal(b"x") if where == "padding packet"
-               else b"\xa3\x02" + zlib.compress(literal(b"x")) + zeros)
+    packets = (
+        b"\xd5\xff" + len(zeros).to_bytes(4) + zeros + literal(b"x")
+        if where == "padding packet"
+        else b"\xa3\x02" + zlib.compress(literal(b"x")) + zeros
+    )
     message = gpg.wrap(b"\xa3\x02" + zlib.compress(packets, 1))
     assert_fails("expands to far more", gpg.decrypt, message)
 
 
-@pytest.mark.parametrize(("words", "named", "cause"), cases({
-    "expired signer": (f"{PAST} -s -u expired", "expired", "signer's key {} has expired"),
-    "revoked and good": ("-s -u partner -u revoked", "revoked", "key {} is revoked"),
-    "unknown signer": ("-s -u stranger", "stranger", "unknown key {}"),
-    "unsigned": ("", "ours", "not signed"),
-}, {
-    "revoked signer": ("-s -u revoked", "revoked", "key {} is revoked"),
-    "expired signature": (f"{PAST} --default-sig-expire 1d -s -u partner", "partner", "by key {} has expired"),
-}))
+@pytest.mark.parametrize(
+    ("words", "named", "cause"),
+    cases(
+        {
+            "expired signer": (f"{PAST} -s -u expired", "expired", "signer's key {} has expired"),
+            "revoked and good": ("-s -u partner -u revoked", "revoked", "key {} is revoked"),
+            "unknown signer": ("-s -u stranger", "stranger", "unknown key {}"),
+            "unsigned": ("", "ours", "not signed"),
+        },
+        {
+            "revoked signer": ("-s -u revoked", "revoked", "key {} is revoked"),
+            "expired signature": (f"{PAST} --default-sig-expire 1d -s -u partner", "partner", "by key {} has expired"),
+        },
+    ),
+)
 def test_an_unacceptable_signature_is_explained(gpg, words, named, cause):
-    assert_fails(cause.format(gpg.key_ids[named][0]), gpg.decrypt, gpg(f"{words} -r ours -e", RECORDS),
-                 signer=gpg.keys("partner expired revoked"))
+    assert_fails(
+        cause.format(gpg.key_ids[named][0]),
+        gpg.decrypt,
+        gpg(f"{words} -r ours -e", RECORDS),
+        signer=gpg.keys("partner expired revoked"),
+    )
 
 
 @soak
 def test_an_expiry_does_not_hide_a_revocation(gpg):
-    assert_fails("is revoked", gpg.decrypt, gpg(f"{PAST} -r ours -u expired -u partner -se", RECORDS),
-                 signer=gpg.keys("partner expired") + gpg.revocation("expired"))
+    assert_fails(
+        "is revoked",
+        gpg.decrypt,
+        gpg(f"{PAST} -r ours -u expired -u partner -se", RECORDS),
+        signer=gpg.keys("partner expired") + gpg.revocation("expired"),
+    )
 
 
 def test_a_bad_signature_is_refused(gpg):
@@ -250,25 +318,39 @@ def test_a_bad_signature_is_refused(gpg):
     assert_fails(f"{gpg.key_ids['partner'][0]} is bad", gpg.decrypt, message, signer=gpg.public["partner"])
 
 
-@pytest.mark.parametrize(("words", "passphrase"), cases(
-    {"hidden": ("-R ours", "wrong")}, {"named": ("-r ours", "wrong"), "missing": ("-r ours", "")}))
+@pytest.mark.parametrize(
+    ("words", "passphrase"),
+    cases({"hidden": ("-R ours", "wrong")}, {"named": ("-r ours", "wrong"), "missing": ("-r ours", "")}),
+)
 def test_a_wrong_passphrase_is_named(gpg, words, passphrase):
-    assert_fails(f"passphrase of key {gpg.key_ids['ours'][0]} is wrong", gpg.decrypt, gpg(f"{words} -e", RECORDS),
-                 passphrase=passphrase)
+    assert_fails(
+        f"passphrase of key {gpg.key_ids['ours'][0]} is wrong",
+        gpg.decrypt,
+        gpg(f"{words} -e", RECORDS),
+        passphrase=passphrase,
+    )
 
 
 @pytest.mark.parametrize("option", ["-r", pytest.param("-R", marks=soak)])
 def test_a_message_for_another_key_names_both_keys(gpg, option):
     wanted = gpg.key_ids["stranger"][1] if option == "-r" else "a hidden recipient"
-    assert_fails(f"no matching secret key.* to {wanted}.* has {gpg.key_ids['ours'][1]}", gpg.decrypt,
-                 gpg(f"{option} stranger -e", RECORDS))
+    assert_fails(
+        f"no matching secret key.* to {wanted}.* has {gpg.key_ids['ours'][1]}",
+        gpg.decrypt,
+        gpg(f"{option} stranger -e", RECORDS),
+    )
 
 
 def test_encrypt_addresses_every_key_in_a_file_as_people_save_it(gpg):
     quoted = "".join(f"> {line}\n" for line in gpg.public["stranger"].splitlines())
     keys = f"\ufeff{gpg.public['partner'].strip()}{gpg.public['partner']}\ufeffOur key:\n{quoted}Regards"
-    message = convert("encrypt", DATA, key=keys.replace("\n", "\r\n"), passphrase="word\r\n",
-                      signer="\ufeff" + gpg.private["ours"].replace("\n", "\r\n"))
+    message = convert(
+        "encrypt",
+        DATA,
+        key=keys.replace("\n", "\r\n"),
+        passphrase="word\r\n",
+        signer="\ufeff" + gpg.private["ours"].replace("\n", "\r\n"),
+    )
     assert gpg(f"--status-file {gpg.home}/status -d", message) == DATA
     status = (gpg.home / "status").read_text()
     expected = [gpg.key_ids[name][1] for name in ("partner", "stranger")]
@@ -276,8 +358,11 @@ def test_encrypt_addresses_every_key_in_a_file_as_people_save_it(gpg):
     assert f"GOODSIG {gpg.key_ids['ours'][0]}" in status
 
 
-@pytest.mark.parametrize("name", [b"-\xff\xc3\xa4\\\n%".ljust(255, b"x"),
-                                  *(pytest.param(name, marks=soak) for name in NAMES)], ids=lambda name: repr(name[:9]))
+@pytest.mark.parametrize(
+    "name",
+    [b"-\xff\xc3\xa4\\\n%".ljust(255, b"x"), *(pytest.param(name, marks=soak) for name in NAMES)],
+    ids=lambda name: repr(name[:9]),
+)
 def test_encrypt_embeds_the_file_name(gpg, name):
     message = convert("encrypt", RECORDS, name, key=gpg.public["partner"], armor="yes")
     assert message.startswith(b"-----BEGIN PGP MESSAGE-----")
@@ -285,17 +370,26 @@ def test_encrypt_embeds_the_file_name(gpg, name):
     assert b"b" + bytes([len(name)]) + name in zlib.decompress(compressed[2:])
 
 
-@pytest.mark.parametrize(("name", "cause"), cases(
-    {"expired": ("expired", "expired on 2020-12-31")},
-    {"revoked": ("revoked", "is revoked"), "signonly": ("signonly", "cannot encrypt")}))
+@pytest.mark.parametrize(
+    ("name", "cause"),
+    cases(
+        {"expired": ("expired", "expired on 2020-12-31")},
+        {"revoked": ("revoked", "is revoked"), "signonly": ("signonly", "cannot encrypt")},
+    ),
+)
 def test_encrypt_names_an_unusable_recipient(gpg, name, cause):
-    assert_fails(rf"{gpg.key_ids[name][0]} \({name}\) {cause}", convert, "encrypt", DATA,
-                 key=gpg.keys(f"partner {name}"))
+    assert_fails(
+        rf"{gpg.key_ids[name][0]} \({name}\) {cause}", convert, "encrypt", DATA, key=gpg.keys(f"partner {name}")
+    )
 
 
-@pytest.mark.parametrize("damage", cases(
-    {"line lost": (lambda lines: lines[:3] + lines[4:],)},
-    {"end lost": (lambda lines: lines[:5],), "empty": (lambda lines: [lines[0], lines[-1]],)}))
+@pytest.mark.parametrize(
+    "damage",
+    cases(
+        {"line lost": (lambda lines: lines[:3] + lines[4:],)},
+        {"end lost": (lambda lines: lines[:5],), "empty": (lambda lines: [lines[0], lines[-1]],)},
+    ),
+)
 def test_encrypt_does_not_skip_a_damaged_key(gpg, damage):
     damaged = "\n".join(damage(gpg.public["stranger"].splitlines())) + "\n"
     assert_fails("cannot import", convert, "encrypt", DATA, key=gpg.public["partner"] + damaged)
@@ -305,19 +399,36 @@ def test_encrypt_does_not_skip_a_damaged_key(gpg, damage):
 def test_encrypt_explains_an_unusable_signer(gpg):
     key = gpg.public["partner"]
     assert_fails("signing key .* expired on", convert, "encrypt", DATA, key=key, signer=gpg.private["expired"])
-    assert_fails("has no private signing key", convert, "encrypt", DATA, key=key,
-                 signer=gpg("-a --export-secret-subkeys ours").decode())
-    assert_fails("passphrase .* is wrong", convert, "encrypt", DATA, key=key, signer=gpg.private["ours"],
-                 passphrase="x")
+    assert_fails(
+        "has no private signing key",
+        convert,
+        "encrypt",
+        DATA,
+        key=key,
+        signer=gpg("-a --export-secret-subkeys ours").decode(),
+    )
+    assert_fails(
+        "passphrase .* is wrong", convert, "encrypt", DATA, key=key, signer=gpg.private["ours"], passphrase="x"
+    )
 
 
-@pytest.mark.parametrize(("step", "script", "cause"), cases({
-    "killed": ("--unwrap", '"$@"; kill -9 $$', "killed"),
-    "agent gone": ("--unwrap", 'rm "$(gpgconf --homedir "$3" --list-dirs agent-socket)"; exec "$@"', "gpg-agent"),
-}, {
-    "verifier killed": ("--verify", '"$@"; kill -9 $$', "killed"),
-    "no agent": ("--import", 'shift; exec gpg --agent-program /nonexistent "$@"', "gpg-agent"),
-}))
+@pytest.mark.parametrize(
+    ("step", "script", "cause"),
+    cases(
+        {
+            "killed": ("--unwrap", '"$@"; kill -9 $$', "killed"),
+            "agent gone": (
+                "--unwrap",
+                'rm "$(gpgconf --homedir "$3" --list-dirs agent-socket)"; exec "$@"',
+                "gpg-agent",
+            ),
+        },
+        {
+            "verifier killed": ("--verify", '"$@"; kill -9 $$', "killed"),
+            "no agent": ("--import", 'shift; exec gpg --agent-program /nonexistent "$@"', "gpg-agent"),
+        },
+    ),
+)
 def test_a_failure_of_the_host_is_retried(gpg, monkeypatch, step, script, cause):
     run = running.run
 
@@ -337,10 +448,11 @@ def test_a_full_disk_is_retried(gpg, monkeypatch):
 async def test_the_test_of_an_action_checks_its_keys(gpg, tmp_path):
     world, decrypt = ActionTestWorld(tmp_path), {"key": gpg.private["ours"], "passphrase": "word"}
     for kind, options, ok, text in (
-            ("decrypt", decrypt | {"signer": gpg.public["partner"]}, True, "accepts signatures by"),
-            ("decrypt", decrypt | {"passphrase": "wrong"}, False, "passphrase"),
-            ("decrypt", decrypt | {"signer": gpg.public["expired"]}, False, "expired on"),
-            ("encrypt", {"key": gpg.public["partner"]}, True, f"encrypted to key {gpg.key_ids['partner'][0]}"),
-            ("encrypt", {"key": gpg.public["revoked"]}, False, "is revoked")):
+        ("decrypt", decrypt | {"signer": gpg.public["partner"]}, True, "accepts signatures by"),
+        ("decrypt", decrypt | {"passphrase": "wrong"}, False, "passphrase"),
+        ("decrypt", decrypt | {"signer": gpg.public["expired"]}, False, "expired on"),
+        ("encrypt", {"key": gpg.public["partner"]}, True, f"encrypted to key {gpg.key_ids['partner'][0]}"),
+        ("encrypt", {"key": gpg.public["revoked"]}, False, "is revoked"),
+    ):
         result = await world.test(kind, options)
         assert result["ok"] == ok and text in result["text"], result

@@ -53,10 +53,15 @@ class Event:
 
         async def content() -> AsyncGenerator[bytes, None]:
             for start in range(0, len(self.data), 1 << 20):
-                yield self.data[start:start + (1 << 20)]
+                yield self.data[start : start + (1 << 20)]
 
-        return replace(job(data=self.data), settings=Settings(member, member), content=content, save_progress=save,
-                       progress=self.commits[-1] if self.commits else "")
+        return replace(
+            job(data=self.data),
+            settings=Settings(member, member),
+            content=content,
+            save_progress=save,
+            progress=self.commits[-1] if self.commits else "",
+        )
 
     async def push(self, member: str = "a", **options: str) -> None:
         await do("push", self.job(member), **self.remote.options | options)
@@ -77,10 +82,19 @@ def partner(listen: Any, tmp_path: Path) -> dict[str, str]:
             (tmp_path / password).touch()
             return True
 
-    return LOGIN | {"server": listen(lambda _: asyncssh.listen(
-        "127.0.0.1", 0, server_factory=Server, server_host_keys=[HOST, SECOND], gss_host=None,
-        authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
-        sftp_factory=lambda channel: asyncssh.SFTPServer(channel, chroot=bytes(tmp_path))))}
+    return LOGIN | {
+        "server": listen(
+            lambda _: asyncssh.listen(
+                "127.0.0.1",
+                0,
+                server_factory=Server,
+                server_host_keys=[HOST, SECOND],
+                gss_host=None,
+                authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
+                sftp_factory=lambda channel: asyncssh.SFTPServer(channel, chroot=bytes(tmp_path)),
+            )
+        )
+    }
 
 
 async def test_repeated_attempts_deliver_exactly_one_complete_file(partner: dict[str, str], tmp_path: Path) -> None:
@@ -107,7 +121,8 @@ async def test_another_file_is_replaced_only_if_asked(partner: dict[str, str], t
 
 
 async def test_the_password_is_sent_only_to_the_server_with_the_pinned_host_key(
-        partner: dict[str, str], tmp_path: Path) -> None:
+    partner: dict[str, str], tmp_path: Path
+) -> None:
     partner |= {"key": "", "password": "heard"}
     with pytest.raises(Failed, match="not the pinned one") as failure:
         await do("push", job(), **partner | {"host_key": USER.export_public_key().decode()})
@@ -129,7 +144,8 @@ def test_placeholder_values_cannot_escape_the_target_directory() -> None:
 @pytest.mark.parametrize("error", [SFTPOpUnsupported, soak(SFTPPermissionDenied), soak(SFTPFailure)])
 @pytest.mark.parametrize("overwrite", ["yes", soak("no")])
 async def test_a_partner_without_rename_keeps_its_file_and_the_failure_is_final(
-        remote: Partner, error: type[asyncssh.SFTPError], overwrite: str) -> None:
+    remote: Partner, error: type[asyncssh.SFTPError], overwrite: str
+) -> None:
     if overwrite == "yes":
         (remote.root / "a.csv").write_text("old")
     before = remote.files()
@@ -221,7 +237,8 @@ async def test_an_incomplete_file_that_the_server_discarded_is_sent_again(remote
 @pytest.mark.parametrize("overwrite", ["no", "yes"])
 @pytest.mark.parametrize("temporary", ["yes", "no"])
 async def test_a_delivery_that_was_not_reported_is_not_repeated(
-        remote: Partner, is_readable: bool, overwrite: str, temporary: str) -> None:
+    remote: Partner, is_readable: bool, overwrite: str, temporary: str
+) -> None:
     if not is_readable:
         remote.refuse(SFTPPermissionDenied, "open to read", "reopen")
     event = Event(remote)
@@ -259,7 +276,8 @@ async def test_an_empty_leftover_under_the_real_name_is_repaired(remote: Partner
 @pytest.mark.parametrize("is_readable", [True, False])
 @pytest.mark.parametrize("cut_bytes", [None, 0, LATE_CUT_BYTES])
 async def test_a_push_without_a_temporary_name_does_not_overwrite_another_file(
-        remote: Partner, is_readable: bool, cut_bytes: int | None) -> None:
+    remote: Partner, is_readable: bool, cut_bytes: int | None
+) -> None:
     event = Event(remote, LARGE * 3)
     if not is_readable:
         remote.refuse(SFTPPermissionDenied, "open to read")
@@ -308,11 +326,19 @@ async def test_a_file_is_not_closed_after_an_error_in_the_cluster(remote: Partne
     assert remote.files() == {"a.csv": LARGE}
 
 
-@pytest.mark.parametrize(("temporary", "is_readable", "saves_progress"), [
-    ("no", False, True), soak("no", True, True), soak("yes", False, True), soak("yes", True, True),
-    soak("yes", True, False)])
-async def test_a_cut_upload_is_resumed(remote: Partner, temporary: str, is_readable: bool,
-                                       saves_progress: bool) -> None:
+@pytest.mark.parametrize(
+    ("temporary", "is_readable", "saves_progress"),
+    [
+        ("no", False, True),
+        soak("no", True, True),
+        soak("yes", False, True),
+        soak("yes", True, True),
+        soak("yes", True, False),
+    ],
+)
+async def test_a_cut_upload_is_resumed(
+    remote: Partner, temporary: str, is_readable: bool, saves_progress: bool
+) -> None:
     if not is_readable:
         remote.refuse(SFTPPermissionDenied, "open to read")
     remote.cut_after(LATE_CUT_BYTES)
@@ -355,7 +381,8 @@ async def test_a_leftover_that_differs_is_not_trusted(remote: Partner, damage: s
 @pytest.mark.parametrize("offsets", ["truncated", "appended", "refused", "no reopen"])
 @pytest.mark.parametrize("temporary", ["yes", "no"])
 async def test_a_server_that_cannot_write_at_an_offset_gets_the_whole_file(
-        remote: Partner, offsets: str, temporary: str) -> None:
+    remote: Partner, offsets: str, temporary: str
+) -> None:
     remote.cut_after(CUT_BYTES)
     await (event := Event(remote, LARGE)).fail(temporary=temporary)
     [(name, data)] = remote.files().items()
@@ -372,10 +399,17 @@ async def test_a_server_that_signs_only_with_sha1_needs_an_option(listen: Any, r
     [pair] = asyncssh.load_keypairs([key])
     pair.host_key_algorithms = (b"ssh-rsa",)
     remote.options = {"user": "u", "host_key": key.get_fingerprint(), "key": key.export_private_key().decode()}
-    remote.options["server"] = listen(lambda _: asyncssh.listen(
-        "127.0.0.1", 0, server_host_keys=[pair], signature_algs=["ssh-rsa"], gss_host=None,
-        authorized_client_keys=asyncssh.import_authorized_keys(key.export_public_key().decode()),
-        sftp_factory=lambda channel: Files(channel, remote)))
+    remote.options["server"] = listen(
+        lambda _: asyncssh.listen(
+            "127.0.0.1",
+            0,
+            server_host_keys=[pair],
+            signature_algs=["ssh-rsa"],
+            gss_host=None,
+            authorized_client_keys=asyncssh.import_authorized_keys(key.export_public_key().decode()),
+            sftp_factory=lambda channel: Files(channel, remote),
+        )
+    )
     await (event := Event(remote)).fail("set ssh_rsa=yes")
     await event.push(ssh_rsa="yes")
     assert remote.files() == {"a.csv": b"content"}

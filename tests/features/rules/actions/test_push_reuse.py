@@ -63,7 +63,8 @@ def files(*names: str) -> dict[str, bytes]:
 
 
 async def test_a_connection_is_shared_and_replaced_when_it_is_closed_or_dropped(
-        each_partner: directories.Partner, pool: PushPool) -> None:
+    each_partner: directories.Partner, pool: PushPool
+) -> None:
     with ServerLine(each_partner.endpoint.port) as line:
         endpoint = replace(each_partner.endpoint, port=line.port)
         await push_through(endpoint, "a")
@@ -222,9 +223,13 @@ async def test_a_complete_leftover_is_renamed_only_after_another_commit(remote: 
     assert "a" not in remote.files()
 
 
-@pytest.mark.parametrize(("reply", "is_refusal"), [
-    ("530 Too many failed logins", True),
-    ("530 Sorry, the maximum number of clients (3) for this user are already connected.", False)])
+@pytest.mark.parametrize(
+    ("reply", "is_refusal"),
+    [
+        ("530 Too many failed logins", True),
+        ("530 Sorry, the maximum number of clients (3) for this user are already connected.", False),
+    ],
+)
 async def test_sessions_that_break_together_try_one_login(pool: PushPool, reply: str, is_refusal: bool) -> None:
     async def fail(name: str) -> None:
         with pytest.raises(Failed, match=reply[4:20]) as failure:

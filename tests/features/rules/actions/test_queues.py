@@ -25,17 +25,24 @@ async def test_kafka_reports_a_wrong_password(nursery: trio.Nursery, mechanism: 
     options = await broker.start(nursery) | {"user": "files", "mechanism": mechanism}
     reaction = "closed the connection during" if is_old else "rejected"
     assert await error_of("kafka", **options, password="hunter2") == (
-        f"{options['server']} {reaction} the {mechanism} authentication of 'files'; check user and password")
+        f"{options['server']} {reaction} the {mechanism} authentication of 'files'; check user and password"
+    )
     assert "acknowledged at partition 0, offset" in str(await do("kafka", job(), **options, password="sesame\n"))
     [request] = broker.produced
     assert b'"name": "a.csv"' in request
 
 
-@pytest.mark.parametrize(("offered", "user", "message"), [
-    (("SCRAM-SHA-512", "GSSAPI"), "u", "does not offer the SASL mechanism PLAIN (it offers SCRAM-SHA-512, GSSAPI)"),
-    ((), "u", "does not use SASL on this port"), (MECHANISMS, "", "probably requires authentication")])
-async def test_kafka_reports_a_mismatch_of_mechanisms(nursery: trio.Nursery, offered: tuple[str, ...], user: str,
-                                                      message: str) -> None:
+@pytest.mark.parametrize(
+    ("offered", "user", "message"),
+    [
+        (("SCRAM-SHA-512", "GSSAPI"), "u", "does not offer the SASL mechanism PLAIN (it offers SCRAM-SHA-512, GSSAPI)"),
+        ((), "u", "does not use SASL on this port"),
+        (MECHANISMS, "", "probably requires authentication"),
+    ],
+)
+async def test_kafka_reports_a_mismatch_of_mechanisms(
+    nursery: trio.Nursery, offered: tuple[str, ...], user: str, message: str
+) -> None:
     options = await Kafka(offered).start(nursery)
     assert message in await error_of("kafka", **options, user=user, password=user and "hunter2")
 
@@ -48,12 +55,17 @@ async def test_a_broken_kafka_broker_neither_causes_nor_hides_a_password_error(n
     assert (await error_of("kafka", **both)).startswith(f"{options['server']} rejected")
 
 
-@pytest.mark.parametrize(("mechanisms", "explains", "message"), [
-    ("PLAIN", True, "rejected the authentication of 'u' (ACCESS_REFUSED); check user and password"),
-    ("PLAIN", False, "closed the connection during the login; check user and password"),
-    ("EXTERNAL", False, "does not offer the SASL mechanism PLAIN")])
-async def test_amqp_reports_a_refused_login(nursery: trio.Nursery, mechanisms: str, explains: bool,
-                                            message: str) -> None:
+@pytest.mark.parametrize(
+    ("mechanisms", "explains", "message"),
+    [
+        ("PLAIN", True, "rejected the authentication of 'u' (ACCESS_REFUSED); check user and password"),
+        ("PLAIN", False, "closed the connection during the login; check user and password"),
+        ("EXTERNAL", False, "does not offer the SASL mechanism PLAIN"),
+    ],
+)
+async def test_amqp_reports_a_refused_login(
+    nursery: trio.Nursery, mechanisms: str, explains: bool, message: str
+) -> None:
     async def refuse(stream: trio.SocketStream) -> None:
         await receive(stream, 8)
         await stream.send_all(frame.marshal(commands.Connection.Start(server_properties={}, mechanisms=mechanisms), 0))

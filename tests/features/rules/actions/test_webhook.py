@@ -64,12 +64,25 @@ def test_an_empty_key_gets_a_warning() -> None:
     assert "no key" in warning
 
 
-@pytest.mark.parametrize(("status", "value", "delay_s"), [
-    (429, "120", 120), (500, "7", 7), (302, "7", 7), pytest.param(503, "9" * 5000, 86_400, id="huge"),
-    (503, "Sun, 06 Nov 1994 08:01:30 GMT", 90), (503, "Sunday, 06-Nov-94 08:01:30 GMT", 90),
-    (503, "Sun Nov  6 08:01:30 1994", 90), (503, "Sun, 06 Nov 1994 07:00:00 GMT", 0),
-    (503, "Fri, 31 Dec 9999 23:59:59 GMT", 86_400), (503, "Sun, 06 Nov 99999999999999999999 08:00:00 GMT", 0),
-    (503, "-5", 0), (503, "nan", 0), (503, "soon", 0), (503, "", 0)])
+@pytest.mark.parametrize(
+    ("status", "value", "delay_s"),
+    [
+        (429, "120", 120),
+        (500, "7", 7),
+        (302, "7", 7),
+        pytest.param(503, "9" * 5000, 86_400, id="huge"),
+        (503, "Sun, 06 Nov 1994 08:01:30 GMT", 90),
+        (503, "Sunday, 06-Nov-94 08:01:30 GMT", 90),
+        (503, "Sun Nov  6 08:01:30 1994", 90),
+        (503, "Sun, 06 Nov 1994 07:00:00 GMT", 0),
+        (503, "Fri, 31 Dec 9999 23:59:59 GMT", 86_400),
+        (503, "Sun, 06 Nov 99999999999999999999 08:00:00 GMT", 0),
+        (503, "-5", 0),
+        (503, "nan", 0),
+        (503, "soon", 0),
+        (503, "", 0),
+    ],
+)
 async def test_retry_after_sets_the_delay(nursery: trio.Nursery, status: int, value: str, delay_s: int) -> None:
     url, _ = await receiver(nursery, f"{status} No\r\nDate: Sun, 06 Nov 1994 08:00:00 GMT\r\nRetry-After: {value}")
     with pytest.raises(Failed, match=f"answered {status}") as failure:
@@ -89,8 +102,13 @@ async def test_a_file_name_is_escaped_for_urls_headers_and_each_body_format(nurs
         return bodies.body({"type": media_type, "template": template}, job(name).facts).decode()
 
     url, got = await receiver(nursery)
-    await do("webhook", job(name), url=url + "/{{name}}?n={{name}}", headers="X-Name: {{name}}",
-             template='{"n": "{{name}}", "s": {{size}}}')
+    await do(
+        "webhook",
+        job(name),
+        url=url + "/{{name}}?n={{name}}",
+        headers="X-Name: {{name}}",
+        template='{"n": "{{name}}", "s": {{size}}}',
+    )
     [(target, headers, sent)], text = got, text_of(name)
     path, query = target.split("?")
     assert unquote(path[1:]) == unquote(headers["x-name"]) == text and json.loads(sent) == {"n": text, "s": 7}
@@ -105,8 +123,9 @@ async def test_a_file_name_of_dots_cannot_change_the_url_path(nursery: trio.Nurs
 
 
 @pytest.mark.parametrize("status", [500, 404, 410, 422, 307])
-async def test_other_answers_fail_and_no_redirect_or_proxy_is_used(nursery: trio.Nursery, status: int,
-                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_other_answers_fail_and_no_redirect_or_proxy_is_used(
+    nursery: trio.Nursery, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     other, strayed = await receiver(nursery)
     monkeypatch.setenv("http_proxy", other)
     url, _ = await receiver(nursery, f"{status} No\r\nLocation: {other}")
@@ -138,10 +157,23 @@ async def test_tls_requires_a_trusted_ca_and_a_matching_host_name(nursery: trio.
     assert len(got) == 1
 
 
-@pytest.mark.parametrize(("option", "value"), [
-    ("url", "ftp://h/"), ("url", "https://{{user}}.example/"), ("url", "https://h{{path}}"), ("url", "https://a:b@h/"),
-    ("url", "https://h:99999/"), ("template", '{"a": {{name}}}'), ("type", "image/png"), ("type", "text/plain"),
-    ("headers", "Host: h"), ("headers", "word"), ("secret", "whsec_!"), ("ca", "nothing")])
+@pytest.mark.parametrize(
+    ("option", "value"),
+    [
+        ("url", "ftp://h/"),
+        ("url", "https://{{user}}.example/"),
+        ("url", "https://h{{path}}"),
+        ("url", "https://a:b@h/"),
+        ("url", "https://h:99999/"),
+        ("template", '{"a": {{name}}}'),
+        ("type", "image/png"),
+        ("type", "text/plain"),
+        ("headers", "Host: h"),
+        ("headers", "word"),
+        ("secret", "whsec_!"),
+        ("ca", "nothing"),
+    ],
+)
 def test_an_invalid_option_is_named_when_the_rule_is_set(option: str, value: str) -> None:
     with pytest.raises(ValueError, match=option):
         checked("webhook", **{"url": "https://h/", option: value})

@@ -11,17 +11,25 @@ from raftmft.features.rules.actions.zip_reader import BadArchive, ZipReader
 from tests.support.rules.archives import Item, archive, unicode_path, unpacked
 
 
-@pytest.mark.parametrize(("items", "encoding", "paths"), [
-    ([], "cp437", []),
-    ([b"a\\b\\M\x81ller.csv", b"empty\\"], "cp437", ["a", "a/b", "empty", "a/b/Müller.csv"]),
-    (["Отчёт".encode("cp866")], "cp866", ["Отчёт"]),
-    (["表.csv".encode("cp932")], "cp932", ["表.csv"]),  # its second byte is a backslash
-    (["学".encode("gbk"), "文件".encode("gbk")], "gbk", ["学", "文件"]),  # the first is also valid UTF-8
-    (["é.csv".encode(), b"__MACOSX/", "__MACOSX/._é.csv".encode(), b".DS_Store"], "cp437", ["é.csv"]),
-    ([Item("é".encode(), flags=0x800), b"\x81"], "cp437", ["é", "ü"]),
-    ([Item(b"?", extra=unicode_path(b"?", "€")), Item(b"new", extra=unicode_path(b"old", "€"))], "cp437", ["€", "new"]),
-    ([b"/", b"./", b"./d//a", b"d/", b"d/", Item(b"e", b"", mode=0o40755)], "cp437", ["d", "e", "d/a"]),
-    ([Item(b"-", mode=0o10600)], "cp437", ["-"])])  # Info-ZIP has read a pipe
+@pytest.mark.parametrize(
+    ("items", "encoding", "paths"),
+    [
+        ([], "cp437", []),
+        ([b"a\\b\\M\x81ller.csv", b"empty\\"], "cp437", ["a", "a/b", "empty", "a/b/Müller.csv"]),
+        (["Отчёт".encode("cp866")], "cp866", ["Отчёт"]),
+        (["表.csv".encode("cp932")], "cp932", ["表.csv"]),  # its second byte is a backslash
+        (["学".encode("gbk"), "文件".encode("gbk")], "gbk", ["学", "文件"]),  # the first is also valid UTF-8
+        (["é.csv".encode(), b"__MACOSX/", "__MACOSX/._é.csv".encode(), b".DS_Store"], "cp437", ["é.csv"]),
+        ([Item("é".encode(), flags=0x800), b"\x81"], "cp437", ["é", "ü"]),
+        (
+            [Item(b"?", extra=unicode_path(b"?", "€")), Item(b"new", extra=unicode_path(b"old", "€"))],
+            "cp437",
+            ["€", "new"],
+        ),
+        ([b"/", b"./", b"./d//a", b"d/", b"d/", Item(b"e", b"", mode=0o40755)], "cp437", ["d", "e", "d/a"]),
+        ([Item(b"-", mode=0o10600)], "cp437", ["-"]),
+    ],
+)  # Info-ZIP has read a pipe
 async def test_entry_names_are_decoded_into_paths(items, encoding, paths):
     assert list(await unpacked(archive(*items), encoding)) == paths
 
@@ -55,8 +63,20 @@ async def test_an_archive_whose_offsets_have_overflowed_is_not_reported_as_damag
 _INNER = archive(b"inner")
 _QUOTING = archive(Item(b"a", _INNER, method=0), Item(b"inner", offset=31))
 _REFUSED = {
-    "outside the target": [archive(name) for name in (b"../x", b"a/../../x", b"..\\x", b"/a", b"\\\\host\\a", b"C:\\a",
-                                                      b"./c:a", b"../", Item(b"a", extra=unicode_path(b"a", "../x")))],
+    "outside the target": [
+        archive(name)
+        for name in (
+            b"../x",
+            b"a/../../x",
+            b"..\\x",
+            b"/a",
+            b"\\\\host\\a",
+            b"C:\\a",
+            b"./c:a",
+            b"../",
+            Item(b"a", extra=unicode_path(b"a", "../x")),
+        )
+    ],
     "symbolic link": [archive(Item(b"a", b"/etc", mode=0o120777))],
     "same name": [archive(b"a", b"./a"), archive(b"a/b", b"a\\b"), archive(b"a/", b"a")],
     "both a file and a directory": [archive(b"a", b"a/b/c"), archive(b"a", b"a/")],

@@ -85,8 +85,17 @@ async def test_only_a_successful_login_creates_an_account_from_the_template(site
     assert (await site.api.do("POST", f"{CORP}/test", {"user": "anna", "password": "right"}))["ok"]
     assert site.machine.catalog.names("user") == []
     assert (await site.one.password("ANNA", "right", ADDRESS))["user"] == "anna"
-    assert site.account("anna").items() >= {"quota_bytes": 1024, "groups": ["all"], "read_only": True, "keys": [KEY],
-                                            "password_hash": "", "directory": "corp"}.items()
+    assert (
+        site.account("anna").items()
+        >= {
+            "quota_bytes": 1024,
+            "groups": ["all"],
+            "read_only": True,
+            "keys": [KEY],
+            "password_hash": "",
+            "directory": "corp",
+        }.items()
+    )
     assert not await site.by_password("anna", "wrong")
     site.ok(c.UserSet("anna", enabled=False))
     assert not await site.by_password("Anna") and await site.by_key("Anna") == "disabled"
@@ -147,8 +156,12 @@ async def test_an_account_logs_in_only_through_its_own_directory(site: Site, sla
     slapd.person("anna", sshPublicKey=KEY)
     for name, which in (("a", "uid=nobody"), ("z", "")):
         await site.api.do("POST", ALL, slapd.fields(name=name, bind_dn="", filter=which))
-    site.ok(Arrange(encode([Change("add", "user", "anna", {
-        "directory": "corp", "password_hash": hash_password("local")})]), "root"))
+    site.ok(
+        Arrange(
+            encode([Change("add", "user", "anna", {"directory": "corp", "password_hash": hash_password("local")})]),
+            "root",
+        )
+    )
     checked = await site.one.check("anna", "right", ADDRESS)
     assert checked.credential and not await site.by_password("anna", "local")
     await site.api.do("DELETE", CORP)
@@ -163,8 +176,11 @@ async def test_an_account_logs_in_only_through_its_own_directory(site: Site, sla
 
 async def test_keys_and_certificates_do_not_bypass_the_directory_check(site: Site, slapd: Slapd) -> None:
     authority = asyncssh.generate_private_key("ssh-ed25519")
-    certificate = authority.generate_user_certificate(
-        asyncssh.import_public_key(KEY), "id", principals=["anna", "bert"]).export_certificate().decode()
+    certificate = (
+        authority.generate_user_certificate(asyncssh.import_public_key(KEY), "id", principals=["anna", "bert"])
+        .export_certificate()
+        .decode()
+    )
     anna = slapd.person("anna", sshPublicKey=KEY)
     assert "unknown authority" in await site.by_key("anna", certificate)
     site.ok(c.UserCaAdd("ca", authority.export_public_key().decode(), "root"))
@@ -241,8 +257,12 @@ async def test_the_api_hides_the_bind_password_and_accepts_its_own_output(site: 
     assert stored["sealed_secret"] not in repr((shown, list(site.machine.audit.query())))
     assert shown.pop("name") and shown.pop("has_bind_password")
     await site.api.do("PATCH", CORP, shown)
-    for wrong, word in (({"template": ["colour=red"]}, "template"), ({"template": ["x"]}, "FIELD=VALUE"),
-                        ({"group_map": ["typo=cn=a"]}, "no group typo"), ({"bind_dn": "cn=b"}, "needs a password")):
+    for wrong, word in (
+        ({"template": ["colour=red"]}, "template"),
+        ({"template": ["x"]}, "FIELD=VALUE"),
+        ({"group_map": ["typo=cn=a"]}, "no group typo"),
+        ({"bind_dn": "cn=b"}, "needs a password"),
+    ):
         status, line = await site.api.refused("PATCH", CORP, wrong)
         assert status == 400 and word in line
     assert site.machine.catalog.show("directory", "corp") == stored

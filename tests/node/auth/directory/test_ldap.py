@@ -40,8 +40,11 @@ def test_certificates_are_verified_by_authority_and_name(slapd: Slapd) -> None:
     slapd.person("anna")
     for url in (slapd.ldap, slapd.ldaps):
         assert ask(slapd, "anna", servers=url).is_proven
-        for wrong in ({"ca_certificate": ""}, {"ca_certificate": trustme.CA().cert_pem.bytes().decode()},
-                      {"servers": url.replace(HOST, OTHER_HOST)}):
+        for wrong in (
+            {"ca_certificate": ""},
+            {"ca_certificate": trustme.CA().cert_pem.bytes().decode()},
+            {"servers": url.replace(HOST, OTHER_HOST)},
+        ):
             with pytest.raises(NotApplied, match="certificate is not trusted"):
                 ask(slapd, "anna", **{"servers": url, **wrong})
 
@@ -94,21 +97,28 @@ def test_groups_come_from_member_of_or_a_search_and_truncated_results_are_refuse
 @pytest.mark.slow
 def test_unusable_keys_are_skipped_and_valid_ones_kept(slapd: Slapd) -> None:
     good = f'from="10.0.0.0/8" {public_key()}'
-    slapd.person("anna", sshPublicKey=[good, "junk", f'command="ls" {public_key()}',
-                                       f'expiry-time="20010101" {public_key()}'])
+    slapd.person(
+        "anna", sshPublicKey=[good, "junk", f'command="ls" {public_key()}', f'expiry-time="20010101" {public_key()}']
+    )
     entry = ask(slapd, "anna", None)
     assert entry.keys == (good,) and len(entry.bad_keys) == 3
 
 
 @pytest.mark.slow
 def test_disabled_expired_and_locked_accounts_are_detected_without_a_user_bind(slapd: Slapd) -> None:
-    for number, (attributes, word) in enumerate([
-        ({"accountExpires": "0", "shadowExpire": "-1"}, ""), ({"accountExpires": str(2**63 - 1)}, ""),
-        ({"userAccountControl": "514"}, "disabled"), ({"nsAccountLock": "TRUE"}, "disabled"),
-        ({"accountExpires": "132000000000000000"}, "expired"), ({"shadowExpire": "1"}, "expired"),
-        ({"msDS-User-Account-Control-Computed": "16"}, "locked"), ({"userAccountControl": "x"}, "not a number"),
-        ({"userAccountControl": []}, "may not be read"),
-    ]):
+    for number, (attributes, word) in enumerate(
+        [
+            ({"accountExpires": "0", "shadowExpire": "-1"}, ""),
+            ({"accountExpires": str(2**63 - 1)}, ""),
+            ({"userAccountControl": "514"}, "disabled"),
+            ({"nsAccountLock": "TRUE"}, "disabled"),
+            ({"accountExpires": "132000000000000000"}, "expired"),
+            ({"shadowExpire": "1"}, "expired"),
+            ({"msDS-User-Account-Control-Computed": "16"}, "locked"),
+            ({"userAccountControl": "x"}, "not a number"),
+            ({"userAccountControl": []}, "may not be read"),
+        ]
+    ):
         slapd.set(slapd.person(f"p{number}", sAMAccountName=f"U{number}", userAccountControl="512"), **attributes)
         problem = ask(slapd, f"u{number}", None, kind="ad", filter="objectClass=account").problem
         assert word in problem and bool(word) == bool(problem), attributes
@@ -145,13 +155,34 @@ def test_an_answer_is_bounded_in_time_and_size(slapd: Slapd, monkeypatch: pytest
         ask(slapd, "anna")
 
 
-@pytest.mark.parametrize("wrong", [
-    {"servers": []}, {"servers": "example.com"}, {"servers": "ldap://a:hidden@b"}, {"servers": "ldap://a:99999"},
-    {"base": ""}, {"base": "example.com"}, {"filter": "(a=b"}, {"filter": "(uid=%s)"}, {"filter": "(a=b)(c=d)"},
-    {"filter": "x"}, {"filter": "(&)"}, {"bind_pattern": "uid=anna"}, {"group_map": "cn=staff,dc=a"}, {"plain": "eh"},
-    {"group_filter": "(cn=*)", "group_base": "dc=a"}, {"ca_certificate": "/ca.pem"}, {"cache_seconds": -1},
-    {"template": {"keys": []}}, {"require_group": True}, {"colour": 1}, {"kind": "nis"}, {"note": "a\nb"},
-], ids=str)
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"servers": []},
+        {"servers": "example.com"},
+        {"servers": "ldap://a:hidden@b"},
+        {"servers": "ldap://a:99999"},
+        {"base": ""},
+        {"base": "example.com"},
+        {"filter": "(a=b"},
+        {"filter": "(uid=%s)"},
+        {"filter": "(a=b)(c=d)"},
+        {"filter": "x"},
+        {"filter": "(&)"},
+        {"bind_pattern": "uid=anna"},
+        {"group_map": "cn=staff,dc=a"},
+        {"plain": "eh"},
+        {"group_filter": "(cn=*)", "group_base": "dc=a"},
+        {"ca_certificate": "/ca.pem"},
+        {"cache_seconds": -1},
+        {"template": {"keys": []}},
+        {"require_group": True},
+        {"colour": 1},
+        {"kind": "nis"},
+        {"note": "a\nb"},
+    ],
+    ids=str,
+)
 def test_a_wrong_field_is_named_in_one_line(wrong: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(wrong))) as caught:
         DirectoryModel.complete({"servers": f"ldaps://{HOST}", "base": PEOPLE, **wrong})

@@ -17,8 +17,11 @@ from raftmft.node.auth.directory.refusals import reason_for
 from tests.support.accounts.slapd import ADMIN, DEFAULT_POLICY, PEOPLE, SECRET, SUFFIX, Slapd, stamp
 
 READER, BLIND = f"cn=reader,{SUFFIX}", f"cn=blind,{SUFFIX}"
-ACCESS = ("access to attrs=userPassword by anonymous auth",
-          f'access to filter=(objectClass=pwdPolicy) by dn.exact="{BLIND}" none by * read', "access to * by * read")
+ACCESS = (
+    "access to attrs=userPassword by anonymous auth",
+    f'access to filter=(objectClass=pwdPolicy) by dn.exact="{BLIND}" none by * read',
+    "access to * by * read",
+)
 """As on most servers, only ADMIN may compare passwords. BLIND cannot read policies either."""
 PATTERN = {"bind_dn": "", "bind_pattern": f"uid={{user}},{PEOPLE}"}
 HOUR, PERMANENT = 3600, "000001010000Z"
@@ -56,24 +59,26 @@ def test_a_lockout_after_wrong_passwords_expires_for_keys_and_passwords(slapd: S
 @pytest.mark.slow
 def test_a_key_is_refused_exactly_when_the_overlay_refuses_the_right_password(slapd: Slapd) -> None:
     idle, east = {**LOCKING, "pwdMaxIdle": HOUR}, timezone(timedelta(hours=9))
-    for number, (policy, attributes, reason, is_revoked) in enumerate([
-        (LOCKING, {"pwdAccountLockedTime": stamp(-60)}, "account locked", False),
-        (LOCKING, {"pwdAccountLockedTime": stamp(-2 * HOUR)}, "", False),
-        (LOCKING, {"pwdAccountLockedTime": stamp(HOUR)}, "", False),
-        (LOCKING, {"pwdAccountLockedTime": PERMANENT}, "account locked by an administrator", True),
-        ({"pwdLockout": "TRUE"}, {"pwdAccountLockedTime": stamp(-999 * HOUR)}, "account locked", False),
-        ({"pwdLockout": "FALSE"}, {"pwdAccountLockedTime": stamp(-60)}, "", False),
-        ({}, {"pwdAccountLockedTime": PERMANENT}, "", False),
-        (LOCKING, {"pwdAccountTmpLockoutEnd": stamp(HOUR)}, "account locked", False),
-        (LOCKING, {"pwdAccountTmpLockoutEnd": stamp(-60)}, "", False),
-        ({}, {"pwdAccountTmpLockoutEnd": stamp(HOUR)}, "", False),
-        (idle, {"pwdChangedTime": stamp(-2 * HOUR)}, "account locked: unused for longer than pwdMaxIdle", False),
-        ({"pwdMaxIdle": HOUR}, {"pwdChangedTime": stamp(-2 * HOUR)}, "", False),
-        ({}, {"pwdStartTime": stamp(HOUR)}, "account not valid yet", True),
-        ({}, {"pwdStartTime": stamp(-60), "pwdEndTime": stamp(HOUR)}, "", False),
-        ({}, {"pwdEndTime": f"{datetime.now(east) - timedelta(hours=2):%Y%m%d%H,5%z}"}, "account expired", True),
-        (LOCKING, {"pwdEndTime": stamp(-60), "pwdAccountLockedTime": stamp(-60)}, "account expired", True),
-    ]):
+    for number, (policy, attributes, reason, is_revoked) in enumerate(
+        [
+            (LOCKING, {"pwdAccountLockedTime": stamp(-60)}, "account locked", False),
+            (LOCKING, {"pwdAccountLockedTime": stamp(-2 * HOUR)}, "", False),
+            (LOCKING, {"pwdAccountLockedTime": stamp(HOUR)}, "", False),
+            (LOCKING, {"pwdAccountLockedTime": PERMANENT}, "account locked by an administrator", True),
+            ({"pwdLockout": "TRUE"}, {"pwdAccountLockedTime": stamp(-999 * HOUR)}, "account locked", False),
+            ({"pwdLockout": "FALSE"}, {"pwdAccountLockedTime": stamp(-60)}, "", False),
+            ({}, {"pwdAccountLockedTime": PERMANENT}, "", False),
+            (LOCKING, {"pwdAccountTmpLockoutEnd": stamp(HOUR)}, "account locked", False),
+            (LOCKING, {"pwdAccountTmpLockoutEnd": stamp(-60)}, "", False),
+            ({}, {"pwdAccountTmpLockoutEnd": stamp(HOUR)}, "", False),
+            (idle, {"pwdChangedTime": stamp(-2 * HOUR)}, "account locked: unused for longer than pwdMaxIdle", False),
+            ({"pwdMaxIdle": HOUR}, {"pwdChangedTime": stamp(-2 * HOUR)}, "", False),
+            ({}, {"pwdStartTime": stamp(HOUR)}, "account not valid yet", True),
+            ({}, {"pwdStartTime": stamp(-60), "pwdEndTime": stamp(HOUR)}, "", False),
+            ({}, {"pwdEndTime": f"{datetime.now(east) - timedelta(hours=2):%Y%m%d%H,5%z}"}, "account expired", True),
+            (LOCKING, {"pwdEndTime": stamp(-60), "pwdAccountLockedTime": stamp(-60)}, "account expired", True),
+        ]
+    ):
         dn = slapd.person(f"u{number}", pwdPolicySubentry=slapd.policy(f"p{number}", **policy))
         slapd.set_operational(dn, **attributes)
         for bind_dn in (READER, ADMIN):
@@ -129,36 +134,70 @@ def test_a_reset_or_expired_password_is_refused_with_its_reason_and_keys_still_w
 @pytest.mark.slow
 def test_lockouts_of_active_directory_and_389_end(slapd: Slapd) -> None:
     computed = "msDS-User-Account-Control-Computed"
-    for number, (attributes, is_locked) in enumerate([
-        ({"lockoutTime": "132000000000000000", computed: "0"}, False), ({"lockoutTime": "0"}, False),
-        ({"lockoutTime": "132000000000000000"}, True), ({computed: "16"}, True), ({computed: "8388608"}, False),
-        ({"accountUnlockTime": stamp(HOUR), "passwordRetryCount": "3"}, True),
-        ({"accountUnlockTime": stamp(-60), "passwordRetryCount": "3"}, False),
-        ({"accountUnlockTime": "19700101000000Z", "passwordRetryCount": "3"}, True),
-        ({"accountUnlockTime": "19700101000000Z", "passwordRetryCount": "0"}, False),
-    ]):
+    for number, (attributes, is_locked) in enumerate(
+        [
+            ({"lockoutTime": "132000000000000000", computed: "0"}, False),
+            ({"lockoutTime": "0"}, False),
+            ({"lockoutTime": "132000000000000000"}, True),
+            ({computed: "16"}, True),
+            ({computed: "8388608"}, False),
+            ({"accountUnlockTime": stamp(HOUR), "passwordRetryCount": "3"}, True),
+            ({"accountUnlockTime": stamp(-60), "passwordRetryCount": "3"}, False),
+            ({"accountUnlockTime": "19700101000000Z", "passwordRetryCount": "3"}, True),
+            ({"accountUnlockTime": "19700101000000Z", "passwordRetryCount": "0"}, False),
+        ]
+    ):
         slapd.person(f"u{number}", **attributes)
         entry = ask(slapd, f"u{number}")
         assert entry.problem.startswith("account locked") == is_locked and not entry.is_revoked, attributes
 
 
-@pytest.mark.parametrize(("code", "message", "controls", "reason"), [
-    *((49, f"80090308: LdapErr: DSID-0C09030B, comment: AcceptSecurityContext error, data {data}, v893", {}, reason)
-      for data, reason in (("52e", ""), ("773", "password must be changed"), ("532", "password expired"),
-                           ("775", "account locked"), ("533", "account disabled"), ("701", "account expired"))),
-    (19, "Exceed password retry limit. Please try later.", {}, "account locked"),
-    (49, "password expired!", {}, "password expired"),
-    (0, "", {"2.16.840.1.113730.3.4.4": {"value": b"0"}}, "password must be changed"),
-    (0, "", {"1.3.6.1.4.1.42.2.27.8.5.1": {"value": bytes.fromhex("308400000003810102")}}, "password must be changed"),
-])
+@pytest.mark.parametrize(
+    ("code", "message", "controls", "reason"),
+    [
+        *(
+            (
+                49,
+                f"80090308: LdapErr: DSID-0C09030B, comment: AcceptSecurityContext error, data {data}, v893",
+                {},
+                reason,
+            )
+            for data, reason in (
+                ("52e", ""),
+                ("773", "password must be changed"),
+                ("532", "password expired"),
+                ("775", "account locked"),
+                ("533", "account disabled"),
+                ("701", "account expired"),
+            )
+        ),
+        (19, "Exceed password retry limit. Please try later.", {}, "account locked"),
+        (49, "password expired!", {}, "password expired"),
+        (0, "", {"2.16.840.1.113730.3.4.4": {"value": b"0"}}, "password must be changed"),
+        (
+            0,
+            "",
+            {"1.3.6.1.4.1.42.2.27.8.5.1": {"value": bytes.fromhex("308400000003810102")}},
+            "password must be changed",
+        ),
+    ],
+)
 def test_a_refused_bind_is_mapped_to_its_reason(code: int, message: str, controls: dict[str, Any], reason: str) -> None:
     assert reason_for({"result": code, "message": message, "controls": controls}).partition(";")[0] == reason
 
 
 def test_every_form_of_generalized_time_is_parsed() -> None:
     expected = datetime(2030, 6, 1, 12, 30, tzinfo=UTC).timestamp()
-    for text in ("20300601123000Z", "203006011230Z", "2030060112.5Z", "2030060112,50Z", "20300601123000.000Z",
-                 "20300601122960Z", "2030060118+0530", "203006010730-05"):
+    for text in (
+        "20300601123000Z",
+        "203006011230Z",
+        "2030060112.5Z",
+        "2030060112,50Z",
+        "20300601123000.000Z",
+        "20300601122960Z",
+        "2030060118+0530",
+        "203006010730-05",
+    ):
         assert parse_time(text) == expected, text
     assert parse_time("203006011229.5Z") == expected - 30
     assert parse_time(PERMANENT) < 0 < parse_time("99991231235959-1200")

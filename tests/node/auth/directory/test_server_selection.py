@@ -66,7 +66,8 @@ async def test_a_cached_answer_is_not_used_after_the_account_has_expired(mock_cl
 
 @pytest.mark.parametrize("guess", [b"wrong", b""])
 async def test_a_wrong_guess_during_an_outage_invalidates_the_cached_password(
-        mock_clock: MockClock, guess: bytes) -> None:
+    mock_clock: MockClock, guess: bytes
+) -> None:
     pair = Pair()
     assert await pair.proves(b"right")
     pair.down = "ab"

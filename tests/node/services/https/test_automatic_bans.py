@@ -90,7 +90,7 @@ async def test_only_the_ban_of_a_network_with_recent_logins_needs_attention(node
     ban(node, "192.0.2.8:1")
     assert not entries()
     ban(node, "[2001:db8::2]:1")
-    entry, = entries()
+    (entry,) = entries()
     assert "10 more minutes" in entry.text and "affects user ann," in entry.text
     assert "for account script, and link 7, and unknown names" in entry.text and "typed" not in entry.text
     assert entry.command == "raftmft ban remove 2001:db8::/64" and not entries(600_000)

@@ -54,9 +54,16 @@ async def test_a_repeated_password_is_hashed_once_until_the_stored_one_changes(n
     assert (await node.log_in("new")).user == "ann"
 
 
-@pytest.mark.parametrize(("fields", "reason"), [
-    ({"protocols": "sftp"}, "protocol not allowed"), ({"networks": "198.51.100.0/24"}, "network"),
-    ({"expires": "2020-01-01T00:00:00Z"}, "expired"), ({"enabled": False}, "disabled"), (None, "second factor")])
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"protocols": "sftp"}, "protocol not allowed"),
+        ({"networks": "198.51.100.0/24"}, "network"),
+        ({"expires": "2020-01-01T00:00:00Z"}, "expired"),
+        ({"enabled": False}, "disabled"),
+        (None, "second factor"),
+    ],
+)
 async def test_a_user_who_may_not_log_in_gets_the_answer_of_a_wrong_password(node, fields, reason):
     login = await node.log_in()
     assert await node.confirms(login)
@@ -84,8 +91,11 @@ async def test_a_key_is_accepted_only_whole_for_its_user_and_until_it_expires(no
     node.ok(c.UserAdd("bob"))
     node.ok(c.ConfigSet("guess.ban_after", "20"))
     expiry_s = int(time.time()) + 600
-    made = await node.api.do("POST", KEYS.format("ann"), {
-        "name": "job", "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expiry_s))})
+    made = await node.api.do(
+        "POST",
+        KEYS.format("ann"),
+        {"name": "job", "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expiry_s))},
+    )
     key = made["key"]
     assert key[-43:] not in "".join(node.machine._db.iterdump())
     assert 0 < (await node.log_in(key, "ann", "api-key")).valid_s <= 600
@@ -116,8 +126,9 @@ async def test_the_directory_is_asked_again_soon_about_a_password_and_about_a_ke
     (tmp_path / "slapd").mkdir()
     with Slapd(tmp_path / "slapd") as slapd:
         directories = Client(DirectoriesApi(node.state, node, node.logins.directories).operations())
-        await directories.do("POST", "/api/v1/directories",
-                             slapd.fields(name="corp", bind_password=SECRET, cache_seconds=0))
+        await directories.do(
+            "POST", "/api/v1/directories", slapd.fields(name="corp", bind_password=SECRET, cache_seconds=0)
+        )
         entry = slapd.person("Cy")
         assert await node.log_in("wrong", "CY") == REFUSED
         by_password = await node.log_in("right", "CY")

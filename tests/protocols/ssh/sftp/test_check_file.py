@@ -48,9 +48,11 @@ def parsed(body: bytes) -> tuple[str, bytes]:
 @pytest.fixture(scope="module", autouse=True)
 def file(node: FakeNode) -> None:
     """`data` is there, with the digest that an upload in order gives."""
+
     async def test(sftp: RawSftp) -> None:
         await sftp.put("data", DATA)
         await sftp.put("empty", b"")
+
     run(node, test)
 
 
@@ -58,8 +60,16 @@ def file(node: FakeNode) -> None:
 def paramiko_sftp(node: FakeNode) -> Iterator[paramiko.SFTPClient]:
     client = paramiko.SSHClient()
     client.load_host_keys(str(node.known_hosts))
-    client.connect("127.0.0.1", node.port, "anna", "anna-secret", allow_agent=False, look_for_keys=False,
-                   banner_timeout=60, auth_timeout=60)
+    client.connect(
+        "127.0.0.1",
+        node.port,
+        "anna",
+        "anna-secret",
+        allow_agent=False,
+        look_for_keys=False,
+        banner_timeout=60,
+        auth_timeout=60,
+    )
     yield client.open_sftp()
     client.close()
 
@@ -71,13 +81,15 @@ def plain(algorithm: str) -> Callable[[bytes], Any]:
 # --- clients -----------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_paramiko_gets_correct_digests_of_files_ranges_and_blocks(
-        paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> None:
+    paramiko_sftp: paramiko.SFTPClient, algorithm: str
+) -> None:
     digest = plain(algorithm)
     with paramiko_sftp.open("data") as file:
         assert file.check(algorithm) == digest(DATA).digest()
         assert file.check(algorithm, MIB - 5, 10) == digest(DATA[MIB - 5 : MIB + 5]).digest()
         assert file.check(algorithm, 100, 2 * MIB, 700_000) == b"".join(
-            digest(DATA[at : min(at + 700_000, 100 + 2 * MIB)]).digest() for at in range(100, 100 + 2 * MIB, 700_000))
+            digest(DATA[at : min(at + 700_000, 100 + 2 * MIB)]).digest() for at in range(100, 100 + 2 * MIB, 700_000)
+        )
         assert file.read() == DATA
         with pytest.raises(OSError, match="no supported digest algorithm"):
             file.check("crc32")
@@ -90,16 +102,35 @@ def test_algorithms_are_announced_and_a_winscp_request_is_answered(node: FakeNod
                 assert names.decode().split(",") == list(ALGORITHMS) and s(name) + s(names) in sftp.extensions
         assert await check(sftp, "data", "sha256") == ("sha256", hashlib.sha256(DATA).digest())
         assert await check(sftp, "/data", "sha512,crc32,md5,sha1") == ("md5", hashlib.md5(DATA).digest())
+
     run(node, test)
 
 
 # --- ranges and blocks -------------------------------------------------------------------------------------------
-@pytest.mark.parametrize(("offset", "length", "block"), [
-    (0, 0, 0), (0, 0, LEAST_BLOCK * 4), (1, 0, 65536), (0, 1, 0), (MIB, MIB, MIB), (MIB - 1, 2, 256), (5, 1000, 257),
-    (0, len(DATA), len(DATA)), (0, 1 << 60, 0), (len(DATA) - 1, 0, 0), (len(DATA), 0, 0), (len(DATA), 5, 256),
-    (2 * MIB, 0, 2 * MIB), (0, 0, (1 << 32) - 1), (0, 512, 256), (0, 0, 256)])
+@pytest.mark.parametrize(
+    ("offset", "length", "block"),
+    [
+        (0, 0, 0),
+        (0, 0, LEAST_BLOCK * 4),
+        (1, 0, 65536),
+        (0, 1, 0),
+        (MIB, MIB, MIB),
+        (MIB - 1, 2, 256),
+        (5, 1000, 257),
+        (0, len(DATA), len(DATA)),
+        (0, 1 << 60, 0),
+        (len(DATA) - 1, 0, 0),
+        (len(DATA), 0, 0),
+        (len(DATA), 5, 256),
+        (2 * MIB, 0, 2 * MIB),
+        (0, 0, (1 << 32) - 1),
+        (0, 512, 256),
+        (0, 0, 256),
+    ],
+)
 def test_digests_are_correct_for_each_range_and_block_size(
-        node: FakeNode, offset: int, length: int, block: int) -> None:
+    node: FakeNode, offset: int, length: int, block: int
+) -> None:
     part = DATA[offset : offset + length] if length else DATA[offset:]
     blocks = [part[at : at + block] for at in range(0, len(part), block)] if block else [part]
 
@@ -110,6 +141,7 @@ def test_digests_are_correct_for_each_range_and_block_size(
             await expect(4, "larger blocks", check(sftp, handle, "sha256", offset, length, block))
         else:
             assert await check(sftp, handle, "sha256", offset, length, block) == ("sha256", expected)
+
     run(node, test)
 
 
@@ -118,6 +150,7 @@ def test_an_empty_file_has_a_digest_but_no_block_digests(node: FakeNode) -> None
         for algorithm in ALGORITHMS:
             assert await check(sftp, "empty", algorithm) == (algorithm, plain(algorithm)(b"").digest())
             assert await check(sftp, "empty", algorithm, 0, 0, 256) == (algorithm, b"")
+
     run(node, test)
 
 
@@ -134,6 +167,7 @@ def test_an_invalid_request_is_refused_with_a_reason(node: FakeNode) -> None:
         await expect(4, "Failure", check(sftp, directory, "md5"))
         await expect(2, "No such file", check(sftp, writing, "md5"))
         await expect(5, "Bad message", sftp.extended("check-file-name", s("data"), s("md5"), b"short"))
+
     run(node, test)
 
 
@@ -152,6 +186,7 @@ def test_only_the_writing_session_can_check_unpublished_data(node: FakeNode) -> 
         await other.close()
         await sftp.fsetstat(handle, FileAttrs(size=5 * MIB))
         assert (await check(sftp, handle, "sha1"))[1] == hashlib.sha1(own.ljust(5 * MIB, b"\0")).digest()
+
     run(node, test)
 
 
@@ -162,6 +197,7 @@ def test_a_check_by_name_opens_and_closes_the_file_like_a_read(node: FakeNode) -
         await expect(4, "at least", check(sftp, "data", "sha1", 0, 0, 1))
         assert [args.path for args in node.ops("fs.open")[opens:]] == [(b"data",)] * 2
         await asyncio.to_thread(wait_for, "both ends", lambda: _ends(node) == ends + 2)
+
     run(node, test)
 
 
@@ -173,7 +209,8 @@ def test_published_and_already_computed_digests_are_returned_without_reading(own
         file = node.files["anna"][b"data",]
         assert (await check(sftp, "data", "md5"))[1] == hashlib.md5(DATA).digest()
         (told,) = await asyncio.to_thread(
-            wait_for, "the digest", lambda: [args for op, args in node.notes if op == "digest.told"])
+            wait_for, "the digest", lambda: [args for op, args in node.notes if op == "digest.told"]
+        )
         assert told == DigestComputed(told.session, file.id, file.version, "md5", hashlib.md5(DATA).hexdigest())
         node.digests[file.id, file.version] = {"md5": told.digest}
         node.places.clear()  # nothing can be read from now on
@@ -184,6 +221,7 @@ def test_published_and_already_computed_digests_are_returned_without_reading(own
         for parts in ((1,), (0, len(DATA) - 1), (0, 0, MIB)):
             await expect(4, "cannot be found", check(sftp, "data", "blake3", *parts))
         await expect(4, "cannot be found", check(sftp, handle, "sha256"))
+
     run(node, test)
 
 
@@ -195,14 +233,15 @@ def test_concurrent_checks_are_bounded_and_do_not_block_other_requests_below_the
         await sftp.put("data", DATA)
         handle = await sftp.open_file("data", p.FXF_READ)
         node.gate("chunk.locate")
-        checks = [sftp.send(p.EXTENDED, s("check-file-handle"), s(handle), *fields("md5", number))
-                  for number in range(MAX_BACKGROUND)]
+        checks = [
+            sftp.send(p.EXTENDED, s("check-file-handle"), s(handle), *fields("md5", number))
+            for number in range(MAX_BACKGROUND)
+        ]
         assert (await sftp.stat("data")).size == len(DATA)
         await sftp.put("small", b"x")
         await sftp.close_handle(handle)
         assert not _ends(node), "the version stays open for the checks"
-        more = [sftp.send(p.EXTENDED, s("check-file-name"), s("data"), *fields("sha1")),
-                sftp.send(p.STAT, s("data"))]
+        more = [sftp.send(p.EXTENDED, s("check-file-name"), s("data"), *fields("sha1")), sftp.send(p.STAT, s("data"))]
         stats = len(node.ops("fs.stat"))
         await asyncio.to_thread(wait_for, "the checks", lambda: len(node.ops("chunk.locate")) >= MAX_BACKGROUND)
         assert len(node.ops("fs.stat")) == stats, "one more waits, and what comes behind it"
@@ -213,6 +252,7 @@ def test_concurrent_checks_are_bounded_and_do_not_block_other_requests_below_the
         for number, sent in enumerate(checks):
             assert parsed(found[sent])[1] == hashlib.md5(DATA[number:]).digest()
         await asyncio.to_thread(wait_for, "the ends", lambda: _ends(node) == 2)
+
     run(node, test)
 
 
@@ -231,6 +271,7 @@ def test_a_check_ends_with_its_session(own_node: FakeNode, how: str) -> None:
         else:
             sftp.connection.abort()
         await asyncio.to_thread(wait_for, "the end of the read", lambda: _ends(node) == 1)
+
     run(node, test)
     wait_for("the session's end", lambda: node.ended)
 

@@ -36,6 +36,7 @@ def test_supported_extensions_are_announced_and_others_are_refused(node: FakeNod
         assert struct.unpack(">QQQQ", limits) == (256 << 10, 261120, 261120, MAX_HANDLES)
         await expect(8, "unsupported", sftp.call(p.EXTENDED, s("no-such@extension"), s("/")))
         await expect(8, "unsupported", sftp.call(77))
+
     run(node, test)
 
 
@@ -50,6 +51,7 @@ def test_malformed_requests_are_answered_in_turn(node: FakeNode) -> None:
         await sftp.answer(good[1])
         await expect(5, "Bad message", sftp.stat("a\0b"))
         await expect(5, "Bad message", sftp.stat("n" * 256))
+
     run(node, test)
 
 
@@ -59,6 +61,7 @@ def test_a_framing_error_ends_the_session(node: FakeNode, junk: bytes) -> None:
         sftp.stdin.write(junk)
         await sftp.channel.wait_closed()
         assert sftp.channel.get_exit_status() == 1
+
     run(node, test)
 
 
@@ -70,6 +73,7 @@ def test_dot_entries_are_listed_first_and_match_stat(node: FakeNode) -> None:
         dots = await sftp.call(p.READDIR, s(handle))
         assert dict(dots) == {b".": await sftp.stat("deep/er"), b"..": await sftp.stat("deep")}
         await expect(1, "", sftp.call(p.READDIR, s(handle)))
+
     run(node, test)
 
 
@@ -77,14 +81,20 @@ def test_handles_belong_to_their_channel(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("theirs", RW_CREAT)
         other = await RawSftp.open(node, connection=sftp.connection)
-        for call in (other.read(handle, 0, 1), other.call(p.FSTAT, s(handle)), other.call(p.READDIR, s(handle)),
-                     other.write(handle, 0, b"x"), sftp.call(p.READDIR, s(handle))):
+        for call in (
+            other.read(handle, 0, 1),
+            other.call(p.FSTAT, s(handle)),
+            other.call(p.READDIR, s(handle)),
+            other.write(handle, 0, b"x"),
+            sftp.call(p.READDIR, s(handle)),
+        ):
             await expect(4, "Failure", call)
         await expect(2, "No such file", other.close_handle(handle))
         directory = await sftp.call(p.OPENDIR, s("/"))
         await expect(4, "Failure", sftp.read(directory, 0, 1))
         await sftp.close_handle(handle)
         await expect(2, "No such file", sftp.close_handle(handle))
+
     run(node, test)
 
 
@@ -97,15 +107,19 @@ def test_hundreds_of_files_may_be_open(node: FakeNode) -> None:
         await sftp.write(writers[-1], 0, b"last")
         for handle in (*readers, *writers):
             await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("many 99") == b"last"
 
 
 def test_open_handles_are_bounded(tmp_path: Path) -> None:
     """Of a session, and of a worker: there a session may always have some."""
-    node = FakeNode(tmp_path, changes="from raftmft.files import handles; handles.MAX_HANDLES = 20; "
-                                      "from raftmft.files.write import buffers; "
-                                      "buffers.WORKER_HANDLES, buffers.LEAST_HANDLES = 25, 10")
+    node = FakeNode(
+        tmp_path,
+        changes="from raftmft.files import handles; handles.MAX_HANDLES = 20; "
+        "from raftmft.files.write import buffers; "
+        "buffers.WORKER_HANDLES, buffers.LEAST_HANDLES = 25, 10",
+    )
 
     async def opened(sftp: RawSftp, count: int) -> None:
         handles = [await sftp.call(p.OPENDIR, s("/")) for _ in range(count)]
@@ -121,6 +135,7 @@ def test_open_handles_are_bounded(tmp_path: Path) -> None:
         wait_for("the first session's end", lambda: node.ended)
         await opened(other, 10)
         await other.close()
+
     try:
         run(node, test)
     finally:
@@ -133,6 +148,7 @@ def test_a_connection_is_limited_to_ten_channels(node: FakeNode) -> None:
         assert (await others[-1].stat("/")).mode
         with pytest.raises(asyncssh.ChannelOpenError, match="Session refused"):
             await RawSftp.open(node, connection=sftp.connection)
+
     run(node, test)
 
 
@@ -147,6 +163,7 @@ def test_a_space_in_the_owner_name_shifts_no_column(node: FakeNode) -> None:
 
 def test_a_listing_reply_is_limited_to_100_names_and_34000_bytes(node: FakeNode) -> None:
     """Longer ones end ssh2 1.2 and 1.3 of node.js. Names of files that are being written are told in the same way."""
+
     async def test(sftp: RawSftp) -> None:
         await sftp.call(p.MKDIR, s("names"), encode_attrs(FileAttrs()))
         expected = [b".", b".."]
@@ -169,6 +186,7 @@ def test_a_listing_reply_is_limited_to_100_names_and_34000_bytes(node: FakeNode)
             told += names
         assert sorted(told) == sorted(expected)
         assert max(counts) == 100
+
     run(node, test)
 
 
@@ -179,11 +197,13 @@ def test_opendir_reports_errors_at_once(node: FakeNode) -> None:
         await expect(2, "No such file", sftp.call(p.OPENDIR, s("plain")))
         assert (await sftp.stat("/")).mode == 0o040755
         assert list(await sftp.call(p.REALPATH, s("./../b"))) == [b"/b"]
+
     run(node, test)
 
 
 def test_pipelined_requests_are_done_in_order(node: FakeNode) -> None:
     """Sent before any answer is read; each answer fits the state that the ones before it made."""
+
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("pipe", RW_CREAT)
         sent = []
@@ -198,11 +218,13 @@ def test_pipelined_requests_are_done_in_order(node: FakeNode) -> None:
             assert wanted in (None, answer, getattr(answer, "size", None))
         await sftp.answer(closing)
         assert (await sftp.answer(stat)).size == 30000
+
     run(node, test)
 
 
 def test_random_writes_at_any_offset_match_a_model(node: FakeNode) -> None:
     """Random writes, reads, sizes and reopenings of three files at once against a model in memory."""
+
     async def test(sftp: RawSftp) -> None:
         rng = random.Random(7)
         models = {name: bytearray() for name in ("r0", "r1", "r2")}
@@ -235,11 +257,13 @@ def test_random_writes_at_any_offset_match_a_model(node: FakeNode) -> None:
         for name, handle in handles.items():
             await sftp.close_handle(handle)
             assert node.content(name) == models[name]
+
     run(node, test)
 
 
 def test_many_open_uploads_stay_within_the_memory_of_one_session(measured_node: FakeNode) -> None:
     """60 files, each with an unfinished MiB: 16 lie in memory, the others were stored, and all end whole."""
+
     async def test(sftp: RawSftp) -> None:
         before = measured_node.rss_kib()
         handles = [await sftp.open_file(f"open{i}", PUT) for i in range(60)]
@@ -251,6 +275,7 @@ def test_many_open_uploads_stay_within_the_memory_of_one_session(measured_node: 
         for handle in handles:
             await sftp.close_handle(handle)
         assert measured_node.content("open0") == measured_node.content("open59") == b"".join(pieces)
+
     run(measured_node, test)
 
 
@@ -265,11 +290,13 @@ def test_a_sparse_file_is_stored_as_one_chunk_of_zeros(node: FakeNode) -> None:
         handle = await sftp.open_file("sparse", PUT)
         await expect(4, "too large", sftp.write(handle, 1 << 62, b"x"))
         await sftp.close_handle(handle)
+
     run(node, test)
 
 
 def test_a_client_that_does_not_read_stops_being_served(tmp_path: Path) -> None:
     """Thousands of READs of 255 KiB without reading: what the worker keeps for it is bounded."""
+
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("much", PUT)
         await sftp.write(handle, 0, os.urandom(3 * MIB))
@@ -286,14 +313,16 @@ def test_a_client_that_does_not_read_stops_being_served(tmp_path: Path) -> None:
         assert (await other.stat("much")).size == 3 * MIB, "others are served"
         await other.close()
         sftp.connection.abort()
+
     with FakeNode(tmp_path, new_interpreter=True) as node:
         run(node, test)
         wait_for("both ends", lambda: len(node.ended) == 2)
 
 
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
-@given(st.lists(st.tuples(st.sampled_from([3, 4, 5, 6, 8, 9, 10, 12, 17, 200, 99]), st.binary(max_size=60)),
-                max_size=30))
+@given(
+    st.lists(st.tuples(st.sampled_from([3, 4, 5, 6, 8, 9, 10, 12, 17, 200, 99]), st.binary(max_size=60)), max_size=30)
+)
 def test_random_requests_do_not_crash_a_worker(node: FakeNode, packets: list[tuple[int, bytes]]) -> None:
     async def test(sftp: RawSftp) -> None:
         numbers = [sftp.send(kind, body) for kind, body in packets]
@@ -302,5 +331,6 @@ def test_random_requests_do_not_crash_a_worker(node: FakeNode, packets: list[tup
                 await sftp.answer(number)
             except Status as status:
                 assert status.code in (2, 4, 5, 8) and "internal" not in status.text, status
+
     run(node, test)
     assert node.process.poll() is None

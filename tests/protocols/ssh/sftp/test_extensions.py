@@ -30,13 +30,16 @@ def ids(*numbers: int) -> bytes:
 def test_statvfs_returns_the_nodes_figures_in_blocks(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("vfs", PUT)
-        for body in (await sftp.extended("statvfs@openssh.com", s("/")),
-                     await sftp.extended("statvfs@openssh.com", s("vfs")),
-                     await sftp.extended("fstatvfs@openssh.com", s(handle))):
+        for body in (
+            await sftp.extended("statvfs@openssh.com", s("/")),
+            await sftp.extended("statvfs@openssh.com", s("vfs")),
+            await sftp.extended("fstatvfs@openssh.com", s(handle)),
+        ):
             _, frsize, blocks, free, available, files, free_files, _, _, flags, longest = struct.unpack(">11Q", body)
             assert (frsize, blocks, free, available, files - free_files, flags, longest) == (1024, 98, 2, 2, 5, 3, 255)
         await expect(2, "No such file", sftp.extended("statvfs@openssh.com", s("missing")))
         await expect(4, "Failure", sftp.extended("fstatvfs@openssh.com", s("x")))
+
     run(node, test)
 
 
@@ -50,16 +53,28 @@ def test_only_the_names_of_the_sessions_user_are_returned(node: FakeNode) -> Non
         for user in ("", "anna"):
             assert list(await sftp.extended("home-directory", s(user))) == [b"/"]
         await expect(4, "Failure", sftp.extended("home-directory", s("bert")))
+
     run(node, test)
 
 
-@pytest.mark.parametrize(("path", "expected"), [
-    ("~", b"/"), ("~/../b", b"/b"), ("~anna", b"/"), ("~anna/x", b"/x"), ("a", b"/a"), ("/./a", b"/a"),
-    ("a~", b"/a~"), ("~/../..", b"/")])
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("~", b"/"),
+        ("~/../b", b"/b"),
+        ("~anna", b"/"),
+        ("~anna/x", b"/x"),
+        ("a", b"/a"),
+        ("/./a", b"/a"),
+        ("a~", b"/a~"),
+        ("~/../..", b"/"),
+    ],
+)
 def test_expand_path(node: FakeNode, path: str, expected: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
         assert list(await sftp.extended("expand-path@openssh.com", s(path))) == [expected]
         await expect(2, "No such file", sftp.extended("expand-path@openssh.com", s("~bert/x")))
+
     run(node, test)
 
 
@@ -82,6 +97,7 @@ def test_symbolic_and_hard_links_can_be_created_and_followed(node: FakeNode) -> 
         await sftp.extended("lsetstat@openssh.com", s("link"), struct.pack(">III", 8, 1, 2))
         assert node.ops("fs.setstat")[-1].follow is False
         await expect(5, "Bad message", sftp.extended("lsetstat@openssh.com", s("link"), struct.pack(">IQ", 1, 2)))
+
     run(node, test)
 
 
@@ -95,6 +111,7 @@ def test_the_writing_session_sees_its_bytes_through_a_link_too(node: FakeNode) -
             assert await sftp.read_all(name) == b"unpublished"
         await sftp.setstat("alias", FileAttrs(size=2))
         await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("written") == b"un" and not node.has("alias2")
 
@@ -113,6 +130,7 @@ def source(node: FakeNode) -> bytes:
 
 def copied(node: FakeNode, before: bytes, offset: int, length: int, to: int, flags: int = RW_CREAT) -> int:
     """Copies into a new file that has `before`; checks its content; gives how many chunks were stored for it."""
+
     async def test(sftp: RawSftp) -> int:
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("copy", flags)
         await sftp.write(write, 0, before)
@@ -122,12 +140,13 @@ def copied(node: FakeNode, before: bytes, offset: int, length: int, to: int, fla
         await sftp.close_handle(read)
         await sftp.close_handle(write)
         return len(node.ops("chunk.put")) - count
+
     if node.has("copy"):
         run(node, lambda sftp: sftp.remove("copy"))
     puts = run(node, test)
     piece = DATA[offset:] if not length else DATA[offset : offset + length]
     whole = before.ljust(to, b"\0")
-    assert node.content("copy") == whole[:to] + piece + whole[to + len(piece):]
+    assert node.content("copy") == whole[:to] + piece + whole[to + len(piece) :]
     return int(puts)
 
 
@@ -138,17 +157,25 @@ def test_copying_a_whole_file_stores_no_new_chunks_and_keeps_its_digest(node: Fa
     assert (asked.count, asked.content.size) == (len(DATA), len(DATA))
 
 
-@pytest.mark.parametrize(("before", "offset", "length", "to", "most_puts"), [
-    (0, 0, 2 * MIB, 0, 0),  # whole chunks
-    (0, MIB, 0, 0, 0),  # from a chunk to the end, its short tail shared too
-    (0, MIB, 0, MIB, 1),  # behind a hole
-    (5 * MIB + 9, MIB, 0, 2 * MIB, 1),  # inside: the tail would be too short, so it is moved
-    (5 * MIB + 9, MIB, MIB, 2 * MIB, 1),
-    (0, 100, 2 * MIB, 100, 2), (0, 100, 2 * MIB + 50, MIB + 100, 4),  # only the edges move
-    (0, 1, 0, 0, 4), (0, 0, MIB, 5, 2),  # nothing fits: everything moves
-    (10, 3 * MIB + 700, 77, 10, 1), (10, 5, 1, 3, 1)])
+@pytest.mark.parametrize(
+    ("before", "offset", "length", "to", "most_puts"),
+    [
+        (0, 0, 2 * MIB, 0, 0),  # whole chunks
+        (0, MIB, 0, 0, 0),  # from a chunk to the end, its short tail shared too
+        (0, MIB, 0, MIB, 1),  # behind a hole
+        (5 * MIB + 9, MIB, 0, 2 * MIB, 1),  # inside: the tail would be too short, so it is moved
+        (5 * MIB + 9, MIB, MIB, 2 * MIB, 1),
+        (0, 100, 2 * MIB, 100, 2),
+        (0, 100, 2 * MIB + 50, MIB + 100, 4),  # only the edges move
+        (0, 1, 0, 0, 4),
+        (0, 0, MIB, 5, 2),  # nothing fits: everything moves
+        (10, 3 * MIB + 700, 77, 10, 1),
+        (10, 5, 1, 3, 1),
+    ],
+)
 def test_copying_a_range_shares_all_aligned_chunks(
-        node: FakeNode, source: bytes, before: int, offset: int, length: int, to: int, most_puts: int) -> None:
+    node: FakeNode, source: bytes, before: int, offset: int, length: int, to: int, most_puts: int
+) -> None:
     # What was not written before the copy is zeros; one put is the tail that CLOSE stores.
     assert copied(node, os.urandom(before), offset, length, to) <= most_puts
 
@@ -170,6 +197,7 @@ def test_large_files_are_shared_with_their_index(node: FakeNode) -> None:
             await sftp.close_handle(write)
             puts.append(len(node.ops("chunk.put")) - before)
         return puts
+
     # Index chunks are shared too, and made anew only where the ids are others: for the checkpoint, and for the CLOSE.
     assert run(node, test) == [0, 2]
     assert node.files["anna"][b"large-all",].manifest == node.files["anna"][b"large",].manifest
@@ -189,8 +217,9 @@ def test_a_copy_within_one_file_reads_the_published_version(node: FakeNode, sour
         await sftp.close_handle(write)
         assert await sftp.read(read, MIB, 9) == DATA[MIB : MIB + 9], "who reads keeps the version"
         return shared
+
     assert run(node, test) == 0
-    wanted = bytearray(DATA[MIB : 2 * MIB] + DATA[: 2 * MIB] + DATA[3 * MIB:])
+    wanted = bytearray(DATA[MIB : 2 * MIB] + DATA[: 2 * MIB] + DATA[3 * MIB :])
     wanted[60:160] = DATA[5:105]
     assert node.content("within") == wanted
     assert node.files["anna"][b"within",].digest == ""
@@ -215,6 +244,7 @@ def test_a_part_of_a_huge_sparse_file_is_copied_across_the_edge_of_its_index(nod
         await sftp.close_handle(far)
         far = await sftp.open_file("far", p.FXF_READ)
         return puts, await sftp.read(far, (1 << 40) - MIB - 5, 14)
+
     puts, words = run(node, test)
     assert puts <= 1 and words == b"the edge of it", "four chunks are shared; a hole is a chunk of zeros"
     assert node.content("part") == (bytes(2 * MIB - 5) + b"the edge of it").ljust(9 * MIB, b"\0") + b"the edge of it"
@@ -231,6 +261,7 @@ def test_a_copy_ends_with_its_session(own_node: FakeNode) -> None:
         sftp.send(p.EXTENDED, s("copy-data"), s(read), struct.pack(">QQ", 0, 0), s(write), struct.pack(">Q", 5))
         await asyncio.to_thread(wait_for, "the copy", lambda: own_node.ops("fs.copy"))
         sftp.connection.abort()
+
     run(own_node, test)
     wait_for("the session's end", lambda: own_node.ended)
     assert not own_node.has("copy")
@@ -244,13 +275,17 @@ def test_a_copy_can_be_overwritten_and_truncated(node: FakeNode, source: bytes) 
         await sftp.fsetstat(write, FileAttrs(size=3 * MIB + 5))
         assert await sftp.read(write, MIB - 4, 8) == DATA[MIB - 4 : MIB - 2] + b"edit" + DATA[MIB + 2 : MIB + 4]
         await sftp.close_handle(write)
-        for name, change in (("written", lambda h: sftp.write(h, 7, b"x")), ("shared", lambda h: sftp.copy(
-                read, h, 0, MIB, MIB)), ("cut", lambda h: sftp.fsetstat(h, FileAttrs(size=MIB)))):
+        for name, change in (
+            ("written", lambda h: sftp.write(h, 7, b"x")),
+            ("shared", lambda h: sftp.copy(read, h, 0, MIB, MIB)),
+            ("cut", lambda h: sftp.fsetstat(h, FileAttrs(size=MIB))),
+        ):
             write = await sftp.open_file(f"changed-{name}", RW_CREAT)
             await sftp.copy(read, write)
             await change(write)
             await sftp.close_handle(write)
             assert node.files["anna"][f"changed-{name}".encode(),].digest == "", name
+
     run(node, test)
     assert node.content("changed") == DATA[: MIB - 2] + b"edit" + DATA[MIB + 2 : 3 * MIB + 5]
     assert node.files["anna"][b"changed",].digest == "", "it is no copy any more"
@@ -271,8 +306,9 @@ def test_a_copy_handles_end_of_file_empty_ranges_and_invalid_handles(node: FakeN
         await expect(2, "No such file", sftp.copy(only_write, write))
         await sftp.copy(write, only_write, 770, 7, 3)  # an own unpublished file can be a source
         await sftp.close_handle(only_write)
+
     run(node, test)
-    assert node.content("ends2") == b"\0\0\0" + DATA[3 * MIB + 770:]
+    assert node.content("ends2") == b"\0\0\0" + DATA[3 * MIB + 770 :]
 
 
 def test_a_copy_to_an_appending_handle_goes_to_its_end(node: FakeNode, source: bytes) -> None:
@@ -281,6 +317,7 @@ def test_a_copy_to_an_appending_handle_goes_to_its_end(node: FakeNode, source: b
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("log", APPEND)
         await sftp.copy(read, write, 0, 0, 0)
         await sftp.close_handle(write)
+
     run(node, test)
     assert node.content("log") == b"x" * MIB + DATA
 
@@ -295,6 +332,7 @@ def test_a_failed_commit_copies_and_publishes_nothing(own_node: FakeNode) -> Non
         del own_node.trouble["fs.copy"]
         await expect(4, "no quorum", sftp.copy(read, write))
         await expect(4, "no quorum", sftp.close_handle(write))
+
     run(own_node, test)
     assert not own_node.has("copy")
 
@@ -305,6 +343,7 @@ def test_an_interrupted_copy_leaves_a_partial(node: FakeNode, source: bytes) -> 
         await sftp.copy(read, write)
         await sftp.checkpoint("cut")
         assert node.partials["anna", (b"cut",)].size == len(DATA)
+
     run(node, test)
 
 
@@ -321,6 +360,7 @@ def test_an_append_is_rebased_onto_a_newer_version(node: FakeNode, size: int) ->
         await second.put("shared", other)
         await sftp.close_handle(handle)
         await second.close()
+
     run(node, test)
     assert node.content("shared") == other + tail
 
@@ -337,6 +377,7 @@ def test_many_appenders_lose_nothing(node: FakeNode) -> None:
                 await each.close_handle(handle)
         for each in sessions[1:]:
             await each.close()
+
     run(node, test)
     lines = node.content("busy").split(b"\n")
     assert sorted(lines) == sorted([b"start", b"", *(b"%d:%d" % (t, n) for t in range(5) for n in range(4))])
@@ -356,6 +397,7 @@ def test_any_change_but_an_append_conflicts_with_a_newer_version(node: FakeNode,
         await second.put(name, b"theirs")
         await expect(4, "changed by another session", sftp.close_handle(handle))
         await second.close()
+
     run(node, test)
     assert node.content(name) == b"theirs"
 
@@ -373,4 +415,5 @@ def test_an_append_fails_if_its_file_is_removed_or_keeps_changing(own_node: Fake
         await sftp.write(handle, 0, b"more")
         await expect(4, "changed", sftp.close_handle(handle))  # for ever: it gives up
         assert len(own_node.ops("fs.base")) <= 40 and len(own_node.ops("fs.end")) == 2
+
     run(own_node, test)

@@ -35,12 +35,14 @@ def test_each_fsync_publishes_and_the_handle_stays_usable(node: FakeNode) -> Non
         await sftp.fsync(handle)
         await sftp.close_handle(handle)
         assert len(node.ops("fs.publish")) == before == len(set(cuts)), "without new bytes nothing is committed"
+
     run(node, test)
     assert node.content("synced") == data
 
 
 def test_what_was_synced_survives_a_lost_connection(node: FakeNode) -> None:
     """And what came later is lost, as that of any interrupted overwrite."""
+
     async def test(sftp: RawSftp) -> None:
         await sftp.put("ledger", b"old")
         for name in ("ledger", "new ledger"):
@@ -50,6 +52,7 @@ def test_what_was_synced_survives_a_lost_connection(node: FakeNode) -> None:
             await sftp.write(handle, 3, b"er")
         sftp.connection.abort()
         await asyncio.to_thread(node.wait_last_ended)
+
     run(node, test)
     assert node.content("ledger") == node.content("new ledger") == b"new"
     assert not node.partials.get(("anna", key_of("new ledger")))
@@ -57,6 +60,7 @@ def test_what_was_synced_survives_a_lost_connection(node: FakeNode) -> None:
 
 def test_a_small_change_is_not_read_back(node: FakeNode) -> None:
     """A log that is synced line by line keeps its last chunk at hand."""
+
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("lines", APPEND)
         for number in range(5):
@@ -64,6 +68,7 @@ def test_a_small_change_is_not_read_back(node: FakeNode) -> None:
             await sftp.fsync(handle)
         await sftp.close_handle(handle)
         assert not [op for op, _ in node.log if op in ("chunk.locate", "chunk.fetch")]
+
     node.log.clear()
     run(node, test)
     assert node.content("lines") == b"line\n" * 5
@@ -71,6 +76,7 @@ def test_a_small_change_is_not_read_back(node: FakeNode) -> None:
 
 def test_appended_lines_of_two_sessions_are_all_kept(node: FakeNode) -> None:
     """The file may be new to one of them; whoever reads beside the writer sees what he appended to."""
+
     async def test(sftp: RawSftp) -> None:
         first = await sftp.open_file("log", APPEND)
         await sftp.write(first, 0, b"a1\n")
@@ -91,6 +97,7 @@ def test_appended_lines_of_two_sessions_are_all_kept(node: FakeNode) -> None:
         await other.close_handle(second)
         await sftp.close_handle(first)
         await other.close()
+
     run(node, test)
 
 
@@ -105,6 +112,7 @@ def test_a_concurrent_overwrite_fails_the_fsync_later_writes_and_the_close(node:
         await expect(4, "changed by another session", sftp.fsync(handle))
         await expect(4, "changed by another session", sftp.write(handle, 0, b"B"))
         await expect(4, "changed by another session", sftp.close_handle(handle))
+
     run(node, test)
     assert node.content("contested") == b"theirs"
 
@@ -122,6 +130,7 @@ def test_an_fsync_publishes_the_writes_of_all_handles_of_the_file(node: FakeNode
         await sftp.close_handle(second)
         await sftp.write(first, 7, b"!")
         await sftp.close_handle(first)
+
     run(node, test)
     assert node.content("both") == b"ONE two!"
 
@@ -135,6 +144,7 @@ def test_times_and_mode_are_those_that_were_published(node: FakeNode) -> None:
         attrs = await sftp.call(p.FSTAT, s(handle))
         assert (attrs.mode, attrs.mtime) == (0o100600, 6)
         await sftp.close_handle(handle)
+
     run(node, test)
     file = node.files["anna"][key_of("dated")]
     assert (file.mode, file.times) == (0o600, (5, 6))
@@ -142,12 +152,14 @@ def test_times_and_mode_are_those_that_were_published(node: FakeNode) -> None:
 
 def test_an_fsync_of_a_removed_file_succeeds_without_publishing_it(node: FakeNode) -> None:
     """As on any file system: programs use files that nobody else shall find."""
+
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("gone", RW_CREAT)
         await sftp.write(handle, 0, b"mine")
         await sftp.remove("gone")
         await sftp.fsync(handle)
         assert await sftp.read(handle, 0, 9) == b"mine" and not node.has("gone")
+
     run(node, test)
 
 
@@ -161,6 +173,7 @@ def test_a_failed_fsync_fails_later_writes_fsyncs_and_the_close(own_node: FakeNo
         del own_node.trouble["fs.publish"]
         for work in (sftp.fsync(handle), sftp.write(handle, 4, b"more"), sftp.close_handle(handle)):
             await expect(4, "no quorum", work)
+
     run(own_node, test)
     assert not own_node.has("unsure") and own_node.ops("fs.end")[-1].keep is True
 
@@ -173,4 +186,5 @@ def test_a_close_after_an_fsync_waits_for_nothing_unless_it_would_hide_another_u
             await sftp.close_handle(handle)
             assert len(own_node.ops("fs.end")) == 1
         await asyncio.to_thread(wait_for, "their ends", lambda: not own_node.uploads)
+
     run(own_node, test)

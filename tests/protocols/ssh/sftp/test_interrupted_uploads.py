@@ -27,7 +27,8 @@ PACKETS = PIECES + 3
 @pytest.mark.parametrize("is_answered", [True, False])
 @pytest.mark.parametrize("old", [OLD, None])
 def test_an_interruption_after_any_packet_never_publishes_an_incomplete_file(
-        tmp_path: Path, old: bytes | None, is_answered: bool) -> None:
+    tmp_path: Path, old: bytes | None, is_answered: bool
+) -> None:
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["anna"])
         other = await cluster.login("anna", 1)
@@ -45,14 +46,16 @@ def test_an_interruption_after_any_packet_never_publishes_an_incomplete_file(
             if old is None:
                 await resume(other, name, PIECE * min(packets - 1, PIECES) if is_answered else 0)
         await cluster.close()
+
     asyncio.run(main())
 
 
 async def upload(sftp: Client, path: str, packets: int, *, is_answered: bool) -> None:
     """The first `packets` of an upload; then the connection is lost."""
     handle = await sftp.open_file(path, PUT)
-    requests = [(p.WRITE, s(handle), at.to_bytes(8, "big"), s(NEW[at : at + PIECE]))
-                for at in range(0, len(NEW), PIECE)]
+    requests = [
+        (p.WRITE, s(handle), at.to_bytes(8, "big"), s(NEW[at : at + PIECE])) for at in range(0, len(NEW), PIECE)
+    ]
     requests += [(p.FSETSTAT, s(handle), encode_attrs(FileAttrs(mode=0o600))), (p.CLOSE, s(handle))]
     numbers = [sftp.send(*request) for request in requests[: packets - 1]]
     for number in numbers if is_answered else ():

@@ -30,6 +30,7 @@ def test_each_request_behaves_as_in_openssh_for_every_kind_of_path(request_name:
             if theirs.code in (0, -1) and theirs.kind not in ("attrs", "names") or ours.code == 0:
                 await pair.renew()
         return found
+
     assert not (found := run(tmp_path, work)), "\n".join(found)
 
 
@@ -40,4 +41,5 @@ def test_request_sequences_behave_as_in_openssh(tmp_path: Path) -> None:
             await pair.renew()
             found += [f"{name}: {line}" for line in await compare(pair, asks)]
         return found
+
     assert not (found := run(tmp_path, work)), "\n".join(found)

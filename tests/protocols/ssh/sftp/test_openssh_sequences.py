@@ -23,11 +23,41 @@ from tests.support.openssh.server_pair import Pair
 pytestmark = pytest.mark.slow
 
 EXAMPLES, MAX_STEPS = tiers.scaled(25, 60), 12
-PATHS = st.sampled_from((
-    "file", "other", "dir", "full", "full/inner", "dir/new", "new", "tofile", "todir", "todir/inner", "todir/new",
-    "dangling", "new/new", "dir/../file", "todir/../other", "dir/", "new/", "/"))
-FLAGS = st.sampled_from((PUT, WRITE, READ | WRITE, WRITE | CREAT, WRITE | CREAT | EXCL, WRITE | APPEND,
-                         WRITE | APPEND | CREAT, READ | WRITE | TRUNC, READ | CREAT))
+PATHS = st.sampled_from(
+    (
+        "file",
+        "other",
+        "dir",
+        "full",
+        "full/inner",
+        "dir/new",
+        "new",
+        "tofile",
+        "todir",
+        "todir/inner",
+        "todir/new",
+        "dangling",
+        "new/new",
+        "dir/../file",
+        "todir/../other",
+        "dir/",
+        "new/",
+        "/",
+    )
+)
+FLAGS = st.sampled_from(
+    (
+        PUT,
+        WRITE,
+        READ | WRITE,
+        WRITE | CREAT,
+        WRITE | CREAT | EXCL,
+        WRITE | APPEND,
+        WRITE | APPEND | CREAT,
+        READ | WRITE | TRUNC,
+        READ | CREAT,
+    )
+)
 SIZES = st.sampled_from((0, 1, 5, 11, 70_000, (1 << 20) - 1, 1 << 20, (1 << 20) + 3))
 TARGETS = st.sampled_from(("file", "dir", "../file", "/full", "/full/inner", "new", "..", "todir", "dir/../other"))
 
@@ -38,9 +68,19 @@ def edits(draw: Any) -> list[Ask]:
     steps = [a.open_(draw(PATHS), draw(FLAGS))]
     for _ in range(draw(st.integers(0, 3))):
         offset = draw(SIZES)
-        steps.append(draw(st.sampled_from((
-            a.write("f", offset, b"written"), a.fsetstat("f", size=offset), a.read("f", offset, 9),
-            a.fsetstat("f", mode=0o640), by_handle(p.FSTAT, "f")))))
+        steps.append(
+            draw(
+                st.sampled_from(
+                    (
+                        a.write("f", offset, b"written"),
+                        a.fsetstat("f", size=offset),
+                        a.read("f", offset, 9),
+                        a.fsetstat("f", mode=0o640),
+                        by_handle(p.FSTAT, "f"),
+                    )
+                )
+            )
+        )
     return [*steps, by_handle(p.CLOSE, "f")]
 
 
@@ -49,21 +89,30 @@ def _looks(path: str) -> list[Ask]:
 
 
 STEPS = st.one_of(
-    edits(), edits(), PATHS.map(_looks),
+    edits(),
+    edits(),
+    PATHS.map(_looks),
     st.builds(lambda kind, path: [by_path(kind, path)], st.sampled_from((p.REMOVE, p.RMDIR)), PATHS),
     st.builds(lambda path, mode: [a.mkdir(path, mode=mode)], PATHS, st.sampled_from((0o700, 0o755))),
     st.builds(lambda one, two, replace: [a.rename(one, two, replace=replace)], PATHS, PATHS, st.booleans()),
     st.builds(lambda one, two: [a.hardlink(one, two)], PATHS, PATHS),
     st.builds(lambda target, path: [a.symlink(target, path)], TARGETS, PATHS),
     st.builds(lambda path, size: [a.setstat(path, size=size)], PATHS, SIZES),
-    st.builds(lambda path, mtime: [a.setstat(path, atime=1, mtime=mtime)], PATHS, st.integers(0, 99)))
+    st.builds(lambda path, mtime: [a.setstat(path, atime=1, mtime=mtime)], PATHS, st.integers(0, 99)),
+)
 
 
 def test_random_request_sequences_behave_as_in_openssh(tmp_path: Path) -> None:
     count = 0
 
-    @settings(max_examples=EXAMPLES, deadline=None, derandomize=True, database=None,
-              phases=(Phase.generate, Phase.shrink), suppress_health_check=list(HealthCheck))
+    @settings(
+        max_examples=EXAMPLES,
+        deadline=None,
+        derandomize=True,
+        database=None,
+        phases=(Phase.generate, Phase.shrink),
+        suppress_health_check=list(HealthCheck),
+    )
     @given(st.lists(STEPS, min_size=1, max_size=MAX_STEPS))
     def check(steps: list[list[Ask]]) -> None:
         nonlocal count
@@ -74,5 +123,7 @@ def test_random_request_sequences_behave_as_in_openssh(tmp_path: Path) -> None:
         async def work(pair: Pair) -> list[str]:
             await pair.renew()
             return await compare(pair, [ask for step in steps for ask in step])
+
         assert not (found := run(folder, work)), "\n".join(found)
+
     check()

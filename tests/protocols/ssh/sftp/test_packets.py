@@ -139,5 +139,6 @@ def test_status_replies_have_the_right_length() -> None:
 def test_the_long_name_looks_like_ls() -> None:
     attrs = FileAttrs(size=12, uid=1, gid=1, mode=0o100640, atime=0, mtime=86400 * 365)
     assert longname(b"name", attrs, b"anna", now_s=86400 * 365 + 60) == (
-        b"-rw-r-----    1 anna     anna           12 Jan  1 00:00 name")
+        b"-rw-r-----    1 anna     anna           12 Jan  1 00:00 name"
+    )
     assert longname(b"name", attrs, b"anna", now_s=86400 * 3650).endswith(b"Jan  1  1971 name")

@@ -10,11 +10,23 @@ from raftmft.core.names import check_path
 from raftmft.files.paths import BadPath, parse_path, path_bytes
 
 
-@pytest.mark.parametrize(("raw", "names", "is_directory"), [
-    (b"", (), True), (b".", (), True), (b"/", (), True), (b"..", (), False), (b"/../../..", (), False),
-    (b"a/../../b", (b"a", b"..", b"..", b"b"), False), (b"/a//b/./c/", (b"a", b"b", b"c"), True),
-    (b"a/.", (b"a",), True), (b"...", (b"...",), False), (b"\xff\xfe", (b"\xff\xfe",), False),
-    (b"~", (b"~",), False), (b"a\\b", (b"a\\b",), False)])
+@pytest.mark.parametrize(
+    ("raw", "names", "is_directory"),
+    [
+        (b"", (), True),
+        (b".", (), True),
+        (b"/", (), True),
+        (b"..", (), False),
+        (b"/../../..", (), False),
+        (b"a/../../b", (b"a", b"..", b"..", b"b"), False),
+        (b"/a//b/./c/", (b"a", b"b", b"c"), True),
+        (b"a/.", (b"a",), True),
+        (b"...", (b"...",), False),
+        (b"\xff\xfe", (b"\xff\xfe",), False),
+        (b"~", (b"~",), False),
+        (b"a\\b", (b"a\\b",), False),
+    ],
+)
 def test_paths_are_parsed_into_names(raw: bytes, names: tuple[bytes, ...], is_directory: bool) -> None:
     assert parse_path(raw) == (names, is_directory)
 

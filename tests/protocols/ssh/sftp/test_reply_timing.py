@@ -75,6 +75,7 @@ def run(test: Callable[[Engine, RecordingChannel, ZeroReads], Awaitable[None]]) 
         await test(engine, channel, operations)
         engine.lost()
         await engine.task
+
     asyncio.run(main())
 
 
@@ -82,17 +83,20 @@ def test_a_lone_request_is_answered_immediately() -> None:
     async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
         engine.feed(read(1))
         assert channel.writes == [reply(1)]
+
     run(test)
 
 
 def test_replies_share_a_write_while_more_input_has_arrived() -> None:
     """The further input may belong to another channel, so the replies must not wait for it."""
+
     async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
         channel.has_more_input = True
         engine.feed(read(1))
         engine.feed(read(2))
         await asyncio.sleep(0)
         assert channel.writes == [reply(1) + reply(2)]
+
     run(test)
 
 
@@ -104,6 +108,7 @@ def test_one_packet_full_of_requests_does_not_block_the_loop(length: int, count:
         for _ in range(count):
             await asyncio.sleep(0)
         assert b"".join(channel.writes) == b"".join(reply(number, length) for number in range(count))
+
     run(test)
 
 
@@ -111,5 +116,6 @@ def test_a_bug_in_an_attempt_fails_only_that_request(caplog: pytest.LogCaptureFi
     async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
         engine.feed(read(1, handle=DEFECTIVE) + read(2))
         assert channel.writes == [p.status_reply(1, 4, "internal error; see the server's log") + reply(2)]
+
     run(test)
     assert "an SFTP request Read failed" in caplog.text

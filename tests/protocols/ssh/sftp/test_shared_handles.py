@@ -36,6 +36,7 @@ def test_a_close_that_comes_after_the_next_open_loses_nothing(node: FakeNode, is
         await sftp.fsetstat(third, FileAttrs(mode=0o600))
         await sftp.write(third, 1, b"!")
         await sftp.close_handle(third)
+
     run(node, test)
     assert node.content(name) == NEW[:1] + b"!" + NEW[2:] + b"more"
 
@@ -59,6 +60,7 @@ def test_nobody_else_sees_what_an_open_handle_has_written(node: FakeNode, is_new
             assert node.content(name) == OLD
         assert await sftp.read(handles[0], 0, 8) == b"halfhalf"
         await sftp.close_handle(handles[0])
+
     run(node, test)
     assert node.content(name) == b"halfhalf" + (b"" if is_new else OLD[8:])
 
@@ -73,6 +75,7 @@ def test_a_publish_by_another_handle_of_the_session_causes_no_conflict(node: Fak
             await sftp.close_handle(handle)
         assert node.content("continued") == b"begun secondthird!"
         await sftp.close_handle(first)
+
     run(node, test)
 
 
@@ -86,6 +89,7 @@ def test_a_shared_upload_keeps_the_mode_that_another_session_set(node: FakeNode)
         await other.close()
         await sftp.close_handle(first)
         assert ((await sftp.stat("mode")).mode or 0) & 0o777 == 0o600
+
     run(node, test)
 
 
@@ -103,6 +107,7 @@ def test_a_new_handle_does_not_share_the_upload_of_a_replaced_or_truncated_file(
         await sftp.write(anew, 0, b"short")
         for handle in (latest, unchanged, anew):
             await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("moved") == b"short"
 
@@ -118,5 +123,6 @@ def test_each_handle_gets_the_error(node: FakeNode) -> None:
         await expect(4, "changed by another session", sftp.close_handle(first))
         await expect(4, "changed by another session", sftp.write(second, 0, b"x"))
         await expect(4, "changed by another session", sftp.close_handle(second))
+
     run(node, test)
     assert node.content("trouble") == NEW

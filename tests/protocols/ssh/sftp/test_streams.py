@@ -27,8 +27,7 @@ U32 = st.integers(0, 5) | st.sampled_from([1000, 0o100640, 0xFFFFFFFF])
 OFFSETS = st.integers(0, 300) | st.sampled_from([70_000, (1 << 20) - 1, 5 << 20, 1 << 63, (1 << 64) - 1])
 NAMES = st.sampled_from([b"a", b"b", b"d", b"d/a", b"l", b"/", b"", b"..", b"d/../a", b"no/such", b"\0", b"n" * 256])
 HANDLES = st.integers(0, 5).map(handle) | st.binary(max_size=9)
-ATTRS = st.builds(FileAttrs, size=st.none() | OFFSETS, uid=st.none() | U32, mode=st.none() | U32,
-                  atime=st.none() | U32)
+ATTRS = st.builds(FileAttrs, size=st.none() | OFFSETS, uid=st.none() | U32, mode=st.none() | U32, atime=st.none() | U32)
 
 
 def attrs_of(drawn: FileAttrs) -> bytes:
@@ -44,23 +43,49 @@ NAME, HANDLE, DATA = NAMES.map(s), HANDLES.map(s), st.binary(max_size=300).map(s
 OFFSET, NUMBER, SET = OFFSETS.map(struct.Struct(">Q").pack), U32.map(struct.Struct(">I").pack), ATTRS.map(attrs_of)
 FLAGS = st.sampled_from([1, 2, 0x1A, 0x1B, 0x0B, 0x0E, 0x2A]).map(struct.Struct(">I").pack)
 BODIES: dict[int, st.SearchStrategy[bytes]] = {
-    p.OPEN: fields(NAME, FLAGS, SET), p.CLOSE: HANDLE, p.READ: fields(HANDLE, OFFSET, NUMBER),
-    p.WRITE: fields(HANDLE, OFFSET, DATA), p.LSTAT: NAME, p.FSTAT: HANDLE, p.SETSTAT: fields(NAME, SET),
-    p.FSETSTAT: fields(HANDLE, SET), p.OPENDIR: NAME, p.READDIR: HANDLE, p.REMOVE: NAME, p.MKDIR: fields(NAME, SET),
-    p.RMDIR: NAME, p.REALPATH: NAME, p.STAT: NAME, p.RENAME: fields(NAME, NAME), p.READLINK: NAME,
-    p.SYMLINK: fields(NAME, NAME), 99: NAME}
+    p.OPEN: fields(NAME, FLAGS, SET),
+    p.CLOSE: HANDLE,
+    p.READ: fields(HANDLE, OFFSET, NUMBER),
+    p.WRITE: fields(HANDLE, OFFSET, DATA),
+    p.LSTAT: NAME,
+    p.FSTAT: HANDLE,
+    p.SETSTAT: fields(NAME, SET),
+    p.FSETSTAT: fields(HANDLE, SET),
+    p.OPENDIR: NAME,
+    p.READDIR: HANDLE,
+    p.REMOVE: NAME,
+    p.MKDIR: fields(NAME, SET),
+    p.RMDIR: NAME,
+    p.REALPATH: NAME,
+    p.STAT: NAME,
+    p.RENAME: fields(NAME, NAME),
+    p.READLINK: NAME,
+    p.SYMLINK: fields(NAME, NAME),
+    99: NAME,
+}
 EXTENSIONS: dict[bytes, st.SearchStrategy[bytes]] = {
-    b"posix-rename@openssh.com": fields(NAME, NAME), b"hardlink@openssh.com": fields(NAME, NAME),
-    b"lsetstat@openssh.com": fields(NAME, SET), b"fsync@openssh.com": HANDLE, b"statvfs@openssh.com": NAME,
-    b"fstatvfs@openssh.com": HANDLE, b"limits@openssh.com": st.just(b""), b"expand-path@openssh.com": NAME,
-    b"home-directory": NAME, b"users-groups-by-id@openssh.com": fields(DATA, NUMBER.map(s)),
+    b"posix-rename@openssh.com": fields(NAME, NAME),
+    b"hardlink@openssh.com": fields(NAME, NAME),
+    b"lsetstat@openssh.com": fields(NAME, SET),
+    b"fsync@openssh.com": HANDLE,
+    b"statvfs@openssh.com": NAME,
+    b"fstatvfs@openssh.com": HANDLE,
+    b"limits@openssh.com": st.just(b""),
+    b"expand-path@openssh.com": NAME,
+    b"home-directory": NAME,
+    b"users-groups-by-id@openssh.com": fields(DATA, NUMBER.map(s)),
     b"copy-data": fields(HANDLE, OFFSET, OFFSET, HANDLE, OFFSET),
     b"check-file": fields(HANDLE, st.just(s("md5")), OFFSET, OFFSET, NUMBER),
     b"check-file-handle": fields(HANDLE, st.just(s("sha256,md5")), OFFSET, OFFSET, NUMBER),
-    b"check-file-name": fields(NAME, st.just(s("blake3")), OFFSET, OFFSET, NUMBER)}
-REQUESTS = st.one_of([st.tuples(st.just(kind), body) for kind, body in BODIES.items()] + [
-    st.tuples(st.just(p.EXTENDED), body.map(lambda fields, name=name: s(name) + fields))
-    for name, body in EXTENSIONS.items()])
+    b"check-file-name": fields(NAME, st.just(s("blake3")), OFFSET, OFFSET, NUMBER),
+}
+REQUESTS = st.one_of(
+    [st.tuples(st.just(kind), body) for kind, body in BODIES.items()]
+    + [
+        st.tuples(st.just(p.EXTENDED), body.map(lambda fields, name=name: s(name) + fields))
+        for name, body in EXTENSIONS.items()
+    ]
+)
 
 
 def damaged(body: bytes, at: int, how: int) -> bytes:
@@ -89,14 +114,24 @@ def test_the_generated_requests_cover_every_announced_extension() -> None:
 
 
 @settings(max_examples=tiers.scaled(40, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
-@given(st.lists(REQUESTS, min_size=1, max_size=25), st.lists(st.integers(0, 1 << 16), max_size=12),
-       st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3))
+@given(
+    st.lists(REQUESTS, min_size=1, max_size=25),
+    st.lists(st.integers(0, 1 << 16), max_size=12),
+    st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3),
+)
 def test_replies_do_not_depend_on_how_the_stream_is_split(
-        requests: list[tuple[int, bytes]], splits: list[int], damage: dict[int, tuple[int, int]]) -> None:
+    requests: list[tuple[int, bytes]], splits: list[int], damage: dict[int, tuple[int, int]]
+) -> None:
     """Opened first: a new file to write, a directory, and a file to read, so that handles lead to something."""
-    first = [(p.MKDIR, s("d") + bytes(4)), (p.OPEN, s("b") + struct.pack(">II", 0x1B, 0)), (p.OPENDIR, s("/")),
-             (p.SETSTAT, s("a") + bytes(4)), (p.OPEN, s("a") + struct.pack(">II", 0x1A, 0)), (p.CLOSE, s(handle(3))),
-             (p.OPEN, s("a") + struct.pack(">II", 1, 0))]
+    first = [
+        (p.MKDIR, s("d") + bytes(4)),
+        (p.OPEN, s("b") + struct.pack(">II", 0x1B, 0)),
+        (p.OPENDIR, s("/")),
+        (p.SETSTAT, s("a") + bytes(4)),
+        (p.OPEN, s("a") + struct.pack(">II", 0x1A, 0)),
+        (p.CLOSE, s(handle(3))),
+        (p.OPEN, s("a") + struct.pack(">II", 1, 0)),
+    ]
     packets = [INIT, *(request(kind, at, body) for at, (kind, body) in enumerate([*first, *requests], 1))]
     for at, how in damage.items():
         if at < len(requests):

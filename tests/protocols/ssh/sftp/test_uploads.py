@@ -29,6 +29,7 @@ def test_only_a_close_publishes(node: FakeNode) -> None:
         assert not node.has("close")
         await sftp.close_handle(handle)
         assert node.has("close")
+
     run(node, test)
     assert node.content("close") == b"x" * 3_000_000
 
@@ -51,6 +52,7 @@ def test_an_eof_or_a_disconnect_leaves_a_partial_and_publishes_nothing(node: Fak
             sftp.connection.close()
         else:
             sftp.connection.abort()
+
     run(node, test)
     node.wait_last_ended()
     assert not node.has(name)
@@ -68,6 +70,7 @@ def test_requests_before_an_eof_are_executed(node: FakeNode) -> None:
         sftp.send(p.CLOSE, s(handle))
         sftp.stdin.write_eof()
         await sftp.channel.wait_closed()
+
     run(node, test)
     assert node.content("eof-late") == b"all of it"
 
@@ -82,6 +85,7 @@ def test_a_lost_connection_during_close_does_not_undo_it(own_node: FakeNode) -> 
         while not own_node.ops("fs.publish"):
             await asyncio.sleep(0.001)
         sftp.connection.abort()
+
     run(own_node, test)
     assert not own_node.has("mid")
     own_node.open_gate("fs.publish")
@@ -102,6 +106,7 @@ def test_close_waits_for_every_copy(own_node: FakeNode) -> None:
         assert not own_node.ops("fs.publish")
         own_node.open_gate("chunk.put")
         await sftp.answer(number)
+
     run(own_node, test)
     assert own_node.content("slow") == b"data" * 600_000
     order = [op for op, _ in own_node.log]
@@ -120,6 +125,7 @@ def test_the_writer_reads_a_chunk_that_the_node_has_not_indexed_yet(own_node: Fa
         assert await sftp.read_all("early") == data
         own_node.open_gate("chunk.put")
         await sftp.close_handle(handle)
+
     run(own_node, test)
 
 
@@ -130,17 +136,21 @@ def test_a_chunk_that_cannot_be_copied_fails_the_close(own_node: FakeNode) -> No
         handle = await sftp.open_file("few", PUT)
         await sftp.write(handle, 0, b"data")
         await expect(4, "too few members", sftp.close_handle(handle))
+
     run(own_node, test)
     assert not own_node.has("few") and not own_node.ops("fs.publish")
     assert own_node.ops("fs.end")[-1].keep is True
 
 
-@pytest.mark.parametrize(("status", "value", "says"), [
-    ("no_quorum", "the cluster has lost its majority", "no quorum"),
-    ("unknown", "no answer came", "outcome unknown"),
-    ("rejected", {"code": "conflict", "text": "the file was changed meanwhile"}, "changed meanwhile"),
-    ("rejected", {"code": "quota", "text": "the quota is used up"}, "quota"),
-])
+@pytest.mark.parametrize(
+    ("status", "value", "says"),
+    [
+        ("no_quorum", "the cluster has lost its majority", "no quorum"),
+        ("unknown", "no answer came", "outcome unknown"),
+        ("rejected", {"code": "conflict", "text": "the file was changed meanwhile"}, "changed meanwhile"),
+        ("rejected", {"code": "quota", "text": "the quota is used up"}, "quota"),
+    ],
+)
 def test_a_publish_that_fails_fails_the_close(own_node: FakeNode, status: str, value: Any, says: str) -> None:
     own_node.trouble["fs.publish"] = (status, value)
 
@@ -149,6 +159,7 @@ def test_a_publish_that_fails_fails_the_close(own_node: FakeNode, status: str, v
         await sftp.write(handle, 0, b"data")
         await expect(4, says, sftp.close_handle(handle))
         await expect(2, "No such file", sftp.close_handle(handle))
+
     run(own_node, test)
     assert own_node.ops("fs.end")[-1].keep is True and len(own_node.ops("fs.publish")) == 1
 
@@ -162,6 +173,7 @@ def test_a_failed_checkpoint_poisons_the_handle(own_node: FakeNode) -> None:
         await expect(4, "no quorum", sftp.checkpoint("poison"))
         await expect(4, "no quorum", sftp.write(handle, 4, b"more"))
         await expect(4, "no quorum", sftp.close_handle(handle))
+
     run(own_node, test)
     assert not own_node.has("poison")
 
@@ -175,6 +187,7 @@ def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
         assert not node.has("kept")
         await sftp.write(handle, 1_500_000, b"b" * 1_500_000)
         await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("kept") == b"a" * 1_500_000 + b"b" * 1_500_000
     assert node.files["anna"][key_of("kept")].digest, "a checkpoint in the middle does not cost the digest"
@@ -203,13 +216,14 @@ def test_writes_are_stored_but_not_acknowledged_while_a_checkpoint_is_due(own_no
         if ending == "failure":
             own_node.trouble["fs.checkpoint"] = ("no_quorum", "no majority")
         own_node.open_gate("fs.checkpoint")
-        for reply in (first_held, *map(sftp.answer, numbers[allowed + 1:])):
+        for reply in (first_held, *map(sftp.answer, numbers[allowed + 1 :])):
             await (expect(4, "no quorum", reply) if ending == "failure" else reply)
         await expect(4, "Failure", sftp.answer(refused))
         if ending == "commit":
             await sftp.answer(other)
             await sftp.close_handle(handle)
             assert own_node.content("stream") == piece * count
+
     run(own_node, test)
 
 
@@ -223,6 +237,7 @@ def test_a_slow_upload_is_checkpointed_in_time(timed_node: FakeNode) -> None:
             await asyncio.sleep(0.005)
         tiers.assert_within(asyncio.get_running_loop().time() - begun, 2.0, "the checkpoint")
         await sftp.close_handle(handle)
+
     run(timed_node, test)
     assert timed_node.content("trickle") == b"only a little"
 
@@ -231,6 +246,7 @@ def test_a_slow_upload_is_checkpointed_in_time(timed_node: FakeNode) -> None:
 @pytest.mark.timed
 def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_late(timed_node: FakeNode) -> None:
     """In real time; tests/worker/test_checkpoint_lag.py asserts the same in simulated time."""
+
     async def test(sftp: RawSftp) -> int:
         handle, size, loop = await sftp.open_file("late", PUT), 1, asyncio.get_running_loop()
         timed_node.gate("fs.checkpoint")
@@ -249,6 +265,7 @@ def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_l
         await writing
         await sftp.close_handle(handle)
         return size
+
     size = run(timed_node, test)
     assert timed_node.content("late") == b"x" * size
 
@@ -267,6 +284,7 @@ def test_an_interrupted_upload_is_continued(node: FakeNode) -> None:
         handle = await sftp.open_file("resume", RESUME | p.FXF_APPEND)
         await sftp.write(handle, size, data[size:])
         await sftp.close_handle(handle)
+
     run(node, begin)
     node.wait_last_ended()
     run(node, go_on)
@@ -281,6 +299,7 @@ def test_an_interrupted_overwrite_leaves_the_old_file(node: FakeNode) -> None:
         handle = await sftp.open_file("old", PUT)
         await sftp.write(handle, 0, b"n" * 10_000_000)
         sftp.connection.abort()
+
     run(node, test)
     node.wait_last_ended()
     assert node.content("old") == b"old" and ("anna", key_of("old")) not in node.partials
@@ -305,6 +324,7 @@ def test_the_writing_session_sees_its_own_bytes_and_nobody_else_does(node: FakeN
         await sftp.close_handle(handle)
         assert await other.read_all("own") == data
         await other.close()
+
     run(node, test)
 
 
@@ -327,6 +347,7 @@ def test_readers_keep_the_version_they_opened(node: FakeNode) -> None:
 
     def told() -> list[Any]:
         return [args for op, args in node.notes if op == "read.end" and args.session == node.last_session]
+
     run(node, test)
     wait_for("both ends", lambda: len(told()) == 2)
     ends = told()
@@ -347,6 +368,7 @@ def test_an_open_without_writes_publishes_only_if_it_creates_or_truncates(node: 
         await sftp.close_handle(await sftp.open_file("touched", PUT))
         assert node.content("touched") == b""
         await expect(4, "Failure", sftp.open_file("touched", PUT | p.FXF_EXCL))
+
     run(node, test)
 
 
@@ -359,6 +381,7 @@ def test_append_goes_to_the_end_of_a_published_file(node: FakeNode) -> None:
         await sftp.write(handle, 0, b"second ")
         await sftp.write(handle, 0, b"third")
         await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("log") == b"first second third"
 
@@ -376,6 +399,7 @@ def test_an_open_upload_can_be_renamed_and_removed(node: FakeNode) -> None:
         await expect(2, "No such file", sftp.stat("moved/b"))
         await sftp.write(handle, 4, b"more")
         await expect(2, "No such file", sftp.close_handle(handle))
+
     run(node, test)
     assert not node.has("moved/b") and not node.has("rn/a")
 
@@ -390,14 +414,15 @@ def test_own_bytes_can_be_read_when_the_upload_has_failed(node: FakeNode) -> Non
         reading = await sftp.open_file("gone", p.FXF_READ)
         await sftp.remove("gone")
         await expect(2, "No such file", sftp.close_handle(writing))
-        assert await sftp.read(reading, MIB - 10, 2000) == data[MIB - 10:]
+        assert await sftp.read(reading, MIB - 10, 2000) == data[MIB - 10 :]
         # Others need its memory: what is left of it goes to the store.
         other = await sftp.open_file("other", PUT)
         for number in range(40):
             await sftp.write(other, 2 * number * MIB, b"x")
-        assert await sftp.read(reading, MIB - 10, 2000) == data[MIB - 10:]
+        assert await sftp.read(reading, MIB - 10, 2000) == data[MIB - 10 :]
         await sftp.close_handle(reading)
         await sftp.close_handle(other)
+
     run(node, test)
     assert node.content("other")[:: 2 * MIB] == b"x" * 40
 
@@ -417,6 +442,7 @@ def test_bytes_that_a_failed_upload_lost_are_not_read_as_zeros(own_node: FakeNod
         await expect(4, "taken over", sftp.read(reading, 0, 99))
         await expect(4, "taken over", sftp.close_handle(writing))
         await sftp.close_handle(other)
+
     run(own_node, test)
 
 
@@ -436,6 +462,7 @@ def test_setstat_truncates_and_extends_files(node: FakeNode) -> None:
         await sftp.setstat("cut", FileAttrs(mode=0o600, atime=5, mtime=6))
         await expect(2, "No such file", sftp.setstat("nothing", FileAttrs(size=5)))
         await expect(4, "too large", sftp.setstat("cut", FileAttrs(size=1 << 62)))
+
     run(node, test)
     file = node.files["anna"][key_of("cut")]
     assert file.mode == 0o600 and file.times == (5, 6)
@@ -448,6 +475,7 @@ def test_attributes_of_an_open_upload_are_published_with_it(node: FakeNode) -> N
         assert (await sftp.stat("attrs")).mtime == 8
         await expect(3, "Permission denied", sftp.fsetstat(handle, FileAttrs(uid=0, gid=0)))
         await sftp.close_handle(handle)
+
     run(node, test)
     file = node.files["anna"][key_of("attrs")]
     assert file.mode == 0o640 and file.times == (7, 8)
@@ -472,6 +500,7 @@ def test_a_large_file_has_index_chunks_and_can_be_continued(own_node: FakeNode) 
         handle = await sftp.open_file("large", p.FXF_WRITE)
         await sftp.write(handle, 40 * MIB - 2, b"HERE")
         await sftp.close_handle(handle)
+
     run(own_node, test)
     wait_for("the end", lambda: own_node.ended)
     run(own_node, go_on)
@@ -493,6 +522,7 @@ def test_an_upload_that_was_taken_over_fails_immediately_and_is_no_longer_visibl
         assert (await sftp.stat("taken")).size == 0, "as everybody else sees it"
         await expect(4, "taken over", sftp.close_handle(handle))
         await asyncio.to_thread(node.ask, RevokeUpload(999_999))
+
     run(node, test)
     assert not node.has("taken")
 
@@ -517,5 +547,6 @@ def test_a_prefix_that_ends_inside_a_longer_chunk_does_not_shrink(node: FakeNode
         await sftp.checkpoint("gap")
         assert kept() == data[:50] + b"changed" + data[57 : MIB + 900]
         await sftp.close_handle(handle)
+
     run(node, test)
     assert node.content("gap") == data[:50] + b"changed" + data[57 : MIB + 900]

@@ -37,8 +37,9 @@ def client_trust(cluster: Deployment) -> ssl.SSLContext:
 
 
 @contextmanager
-def request(address: Address, name: str, trust: ssl.SSLContext, method: str, path: str, body: Any = None,
-            **headers: str) -> Iterator[http.client.HTTPResponse]:
+def request(
+    address: Address, name: str, trust: ssl.SSLContext, method: str, path: str, body: Any = None, **headers: str
+) -> Iterator[http.client.HTTPResponse]:
     """Yields a successful response from the address, whose certificate must be valid for the name."""
     with closing(http.client.HTTPConnection(name, address[1])) as connection:
         connection.sock = trust.wrap_socket(socket.create_connection(address, TIMEOUT_S), server_hostname=name)
@@ -115,8 +116,11 @@ def port_forward(cluster: Kubernetes) -> None:
     printed = follow(cluster, PANEL_PAGE, "kubernetes-invite")
     other = cluster.call(1, "raftmft", "admin", "invite", "bob", "--role", "admin")
     assert f"kubectl -n {cluster.namespace} {forward}\n" in other.stderr
-    with subprocess.Popen(["kubectl", "--kubeconfig", cluster.environment["KUBECONFIG"], *forward.split(),
-                           "--address", FORWARDED_AT], stdout=subprocess.PIPE, text=True) as tunnel:
+    with subprocess.Popen(
+        ["kubectl", "--kubeconfig", cluster.environment["KUBECONFIG"], *forward.split(), "--address", FORWARDED_AT],
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as tunnel:
         try:
             assert tunnel.stdout and tunnel.stdout.readline().startswith("Forwarding from")
             for link in (printed, other.stdout):
@@ -128,12 +132,21 @@ def port_forward(cluster: Kubernetes) -> None:
 @scenario("kubernetes", order=12)
 def certificate_names(cluster: Kubernetes) -> None:
     """After an upgrade that adds HTTPS, FTPS and a name, the certificates are valid for all Services and pods."""
-    cluster.helm("upgrade", RELEASE, CHART, "--reuse-values", "--set", "https.enabled=true,ftp.enabled=true,"
-                 "ftp.domain=ftp.example,ftp.passivePorts=2,certificateNames={files.example}")
+    cluster.helm(
+        "upgrade",
+        RELEASE,
+        CHART,
+        "--reuse-values",
+        "--set",
+        "https.enabled=true,ftp.enabled=true,"
+        "ftp.domain=ftp.example,ftp.passivePorts=2,certificateNames={files.example}",
+    )
     cluster.kubectl("rollout", "status", f"statefulset/{RELEASE}")
     cluster.wait_healthy()
-    until("one certificate group",
-          lambda: {one["certificate_group"] for one in cluster.json("https", "show")["members"]} == {1})
+    until(
+        "one certificate group",
+        lambda: {one["certificate_group"] for one in cluster.json("https", "show")["members"]} == {1},
+    )
     for_admins, for_clients = admin_trust(cluster), client_trust(cluster)
 
     def names(host: str) -> list[str]:

@@ -23,8 +23,10 @@ PER_MEMBER = SESSIONS + 1
 """Three members then suffice for the regular clients and for those that stay on the leaving pod."""
 DRAIN_S = 5
 LIMIT_S = 600
-VALUES = (f"autoscaling.maxReplicas={MOST},autoscaling.sessionsPerMember={PER_MEMBER},autoscaling.scaleUpSeconds=10,"
-          f"autoscaling.scaleDownSeconds=10,settings.drain_timeout_s={DRAIN_S}")
+VALUES = (
+    f"autoscaling.maxReplicas={MOST},autoscaling.sessionsPerMember={PER_MEMBER},autoscaling.scaleUpSeconds=10,"
+    f"autoscaling.scaleDownSeconds=10,settings.drain_timeout_s={DRAIN_S}"
+)
 CONTENT_MIB = 20
 UPLOAD_BYTES, UPLOAD_RATE_KBIT = 3_000_000, 2400
 
@@ -35,7 +37,8 @@ def autoscaling(cluster: Kubernetes) -> None:
     installed = cluster.helm("history", RELEASE, "--max=1").splitlines()[-1].split()[0]
     with cluster.clients.no_failures():
         cluster.replaced["helm upgrade files deploy/helm/raftmft --reuse-values --set autoscaling.enabled=true"] = (
-            f"helm upgrade files {CHART} --reuse-values --set autoscaling.enabled=true,{VALUES}")
+            f"helm upgrade files {CHART} --reuse-values --set autoscaling.enabled=true,{VALUES}"
+        )
         cluster.manual(PAGE, "autoscaling-on")
         cluster.wait_healthy()
         with ExitStack() as spike:
@@ -66,8 +69,9 @@ def _scale_out(cluster: Kubernetes, spike: ExitStack) -> None:
         with ExitStack() as burst:  # idle sessions count for too little to be worth a relay
             for _ in range(MOST):
                 burst.enter_context(_session(cluster))
-            waiting.difference_update(name for name, member in _members(cluster).items()
-                                      if member["sessions"] and member["missing_chunks"])
+            waiting.difference_update(
+                name for name, member in _members(cluster).items() if member["sessions"] and member["missing_chunks"]
+            )
         return not waiting
 
     until("sessions on the new members while they copy", all_have_served, LIMIT_S)
@@ -114,8 +118,13 @@ def _scale_in(cluster: Kubernetes, spike: ExitStack) -> None:
 def _session(cluster: Kubernetes, address: Address | None = None) -> Iterator[subprocess.Popen[str]]:
     """Yields an sftp process that has logged in and waits for commands."""
     *command, target = cluster.clients.sftp_command(address)
-    with subprocess.Popen([*command, "-l", str(UPLOAD_RATE_KBIT), target], text=True, bufsize=1, stdin=subprocess.PIPE,
-                          stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [*command, "-l", str(UPLOAD_RATE_KBIT), target],
+        text=True,
+        bufsize=1,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as process:
         try:
             assert process.stdin and process.stdout
             process.stdin.write("pwd\n")

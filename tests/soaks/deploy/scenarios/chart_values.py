@@ -15,6 +15,7 @@ USER = 1000680000
 @scenario("kubernetes", order=94)
 def grow_volumes(cluster: Kubernetes) -> None:
     """The StatefulSet gets a larger volume template, and no pod is replaced."""
+
     def pods() -> list[str]:
         return [cluster.get(f"pod/{RELEASE}-{member}")["metadata"]["uid"] for member in range(MEMBERS)]
 
@@ -30,11 +31,17 @@ def grow_volumes(cluster: Kubernetes) -> None:
 @scenario("kubernetes", order=95)
 def zones_and_another_user(cluster: Kubernetes) -> None:
     """Existing members get the zone of their machine and an arbitrary user ID, under which OpenSSH's client runs."""
-    cluster.kubectl("label", "--overwrite", "namespace", cluster.namespace,
-                    "pod-security.kubernetes.io/enforce=baseline")
-    cluster.helm("upgrade", RELEASE, CHART, "--reuse-values",
-                 "--set=zones.enabled=true,zones.label=kubernetes.io/os,storage.changeOwner=true",
-                 f"--set-json=podSecurityContext={json.dumps({'runAsUser': USER, 'runAsGroup': 0, 'fsGroup': USER})}")
+    cluster.kubectl(
+        "label", "--overwrite", "namespace", cluster.namespace, "pod-security.kubernetes.io/enforce=baseline"
+    )
+    cluster.helm(
+        "upgrade",
+        RELEASE,
+        CHART,
+        "--reuse-values",
+        "--set=zones.enabled=true,zones.label=kubernetes.io/os,storage.changeOwner=true",
+        f"--set-json=podSecurityContext={json.dumps({'runAsUser': USER, 'runAsGroup': 0, 'fsGroup': USER})}",
+    )
     cluster.kubectl("rollout", "status", f"statefulset/{RELEASE}")
     cluster.wait_healthy()
     assert cluster.exec(0, "id", "-u").strip() == str(USER)

@@ -50,8 +50,11 @@ def no_quorum(cluster: Deployment) -> None:
     with cluster.only_first_member():
         until("the loss of the quorum", lambda: cluster.call(0, "raftmft", "status").returncode == NO_QUORUM)
         end = time.monotonic() + WITHOUT_QUORUM_S
-        until("the end of the observation", lambda: time.monotonic() > end or not Path(f"/proc/{node}").exists(),
-              2 * WITHOUT_QUORUM_S)
+        until(
+            "the end of the observation",
+            lambda: time.monotonic() > end or not Path(f"/proc/{node}").exists(),
+            2 * WITHOUT_QUORUM_S,
+        )
     cluster.wait_healthy()
     assert (cluster.node_pid(0), cluster.restarts(0)) == (node, before), "the node was restarted"
 
@@ -59,6 +62,7 @@ def no_quorum(cluster: Deployment) -> None:
 @scenario("compose", "kubernetes", order=26)
 def lost_volume(cluster: Deployment) -> None:
     """The founder files-0 starts with an empty volume. It replaces its member, and gets all content again."""
+
     def identity() -> str:
         return cluster.exec(0, "sh", "-c", "sha256sum $RAFTMFT_DATA_DIR/keys/node.key")
 
@@ -73,12 +77,17 @@ def lost_volume(cluster: Deployment) -> None:
 def no_zombies(cluster: Deployment) -> None:
     """PGP decryptions, which orphan gpg's agents, leave no zombie processes."""
     folder = cluster.work.scratch("pgp")
-    cluster.exec(0, "sh", "-ec", """
+    cluster.exec(
+        0,
+        "sh",
+        "-ec",
+        """
         export GNUPGHOME=$(mktemp -d)
         gpg --batch --passphrase '' --quick-generate-key soak future-default default never
         gpg --armor --export-secret-keys > /tmp/soak.asc
         echo secret | gpg --armor --encrypt --recipient soak > /tmp/message.pgp
-        gpgconf --kill all""")
+        gpgconf --kill all""",
+    )
     (folder / "message.pgp").write_text(cluster.exec(0, "cat", "/tmp/message.pgp"))
     cluster.raftmft("rule", "add", "open", "--on", "upload", "--names", "*.pgp", "--do", "decrypt key=@/tmp/soak.asc")
     names = [f"message-{number}" for number in range(DECRYPTIONS)]
@@ -93,8 +102,9 @@ def no_zombies(cluster: Deployment) -> None:
     assert {(folder / name).read_text() for name in names} == {"secret\n"}
     inits = [cluster.init_pid(member) for member in range(MEMBERS)]
     until("the end of all gpg processes and zombies", lambda: not _leftovers(inits), 60)
-    until("the removal of the rule",
-          lambda: cluster.call(0, "raftmft", "rule", "remove", "open", "--yes").returncode == 0)
+    until(
+        "the removal of the rule", lambda: cluster.call(0, "raftmft", "rule", "remove", "open", "--yes").returncode == 0
+    )
 
 
 def _leftovers(inits: list[int]) -> list[str]:

@@ -116,6 +116,7 @@ def upgrade_during_upload(host: Host, command: str) -> None:
 
 def contents(root: Path) -> dict[Path, tuple[str, str]]:
     """Returns the mode of each path below `root`, with the hash of a file or the target of a link."""
+
     def identity(path: Path) -> str:
         if path.is_symlink():
             return os.readlink(path)

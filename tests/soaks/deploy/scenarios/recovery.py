@@ -60,18 +60,38 @@ def rejoin(cluster: Deployment, *members: int) -> None:
 def mount_backups(cluster: Deployment) -> None:
     """Mounts /backups in all containers from their next start."""
     if isinstance(cluster, Kubernetes):
-        cluster.kubectl("apply", "-f", "-", input=json.dumps({
-            "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
-            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}))
-        cluster.helm("upgrade", RELEASE, CHART, "--reuse-values",
-                     "--set-json", 'extraVolumes=[{"name":"backups","persistentVolumeClaim":{"claimName":"backups"}}]',
-                     "--set-json", 'extraVolumeMounts=[{"name":"backups","mountPath":"/backups"}]')
+        cluster.kubectl(
+            "apply",
+            "-f",
+            "-",
+            input=json.dumps(
+                {
+                    "apiVersion": "v1",
+                    "kind": "PersistentVolumeClaim",
+                    "metadata": {"name": "backups"},
+                    "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+                }
+            ),
+        )
+        cluster.helm(
+            "upgrade",
+            RELEASE,
+            CHART,
+            "--reuse-values",
+            "--set-json",
+            'extraVolumes=[{"name":"backups","persistentVolumeClaim":{"claimName":"backups"}}]',
+            "--set-json",
+            'extraVolumeMounts=[{"name":"backups","mountPath":"/backups"}]',
+        )
     else:
         folder = cluster.folder / "deploy/container"
         (folder / "backups").mkdir(exist_ok=True)
         os.chown(folder / "backups", USER_ID, USER_ID)
-        (folder / "compose.override.yaml").write_text(json.dumps(
-            {"services": {f"files-{member}": {"volumes": ["./backups:/backups"]} for member in range(MEMBERS)}}))
+        (folder / "compose.override.yaml").write_text(
+            json.dumps(
+                {"services": {f"files-{member}": {"volumes": ["./backups:/backups"]} for member in range(MEMBERS)}}
+            )
+        )
 
 
 def save(cluster: Deployment, name: str, content: bytes) -> None:
@@ -98,6 +118,7 @@ def recover(cluster: Deployment) -> None:
 @scenario("kubernetes", order=55)
 def recover_five(cluster: Kubernetes) -> None:
     """Three of five volumes are lost. With four copies, all content survives only if both survivors contribute."""
+
     def log_end(member: int) -> tuple[int, int]:
         wait_for_reason(cluster, member, "maintenance mode")
         found = cluster.json("recover", "--dry-run", member=member)
@@ -130,8 +151,9 @@ def restore_file(cluster: Deployment) -> None:
         cluster.raftmft("backup", "create", "--out", "/tmp/files.backup")
         for name in ("cluster.export", "files.backup"):
             save(cluster, name, base64.b64decode(cluster.exec(0, "base64", f"/tmp/{name}")))
-        cluster.raftmft("user", "add", "later", "--key", "/dev/stdin",
-                        input=(cluster.clients.folder / "key.pub").read_text())
+        cluster.raftmft(
+            "user", "add", "later", "--key", "/dev/stdin", input=(cluster.clients.folder / "key.pub").read_text()
+        )
         mount_backups(cluster)  # for the next scenario, which would otherwise need a restart of its own
         step(cluster, "stop")
         wait_for_reason(cluster, 0, "maintenance mode")

@@ -73,9 +73,24 @@ class Root:
 
     def command(self, script: str, user: int = ROOT) -> list[str]:
         home = HOMES[user]
-        return [*self.enter, "chroot", f"--userspec={user}:{user}", str(self.directory), "/usr/bin/env", "-i", "-C",
-                home, f"HOME={home}", f"RAFTMFT_DATA_DIR={home}/data", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin",
-                "bash", "-euo", "pipefail", "-c", script]
+        return [
+            *self.enter,
+            "chroot",
+            f"--userspec={user}:{user}",
+            str(self.directory),
+            "/usr/bin/env",
+            "-i",
+            "-C",
+            home,
+            f"HOME={home}",
+            f"RAFTMFT_DATA_DIR={home}/data",
+            "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin",
+            "bash",
+            "-euo",
+            "pipefail",
+            "-c",
+            script,
+        ]
 
     def run(self, script: str, user: int = ROOT) -> str:
         return run(*self.command(script, user))
@@ -89,8 +104,12 @@ class Root:
         """Runs a node within the block, and expects it to stop cleanly."""
         log = self.directory / "node.log"
         with open(log, "wb") as output:
-            process = subprocess.Popen(self.command("echo $$ > node.pid; exec raftmft node", user), stdout=output,
-                                       stderr=output, stdin=subprocess.DEVNULL)
+            process = subprocess.Popen(
+                self.command("echo $$ > node.pid; exec raftmft node", user),
+                stdout=output,
+                stderr=output,
+                stdin=subprocess.DEVNULL,
+            )
         try:
             self.raftmft("status", "--wait", "ready", "--timeout", "180", user=user)
             yield
@@ -102,9 +121,14 @@ class Root:
 
     def workers(self, user: int) -> set[str]:
         """Returns the process IDs of the node's workers."""
-        return set(self.run("""for process in /proc/[0-9]*; do
+        return set(
+            self.run(
+                """for process in /proc/[0-9]*; do
                                  [[ $(tr '\\0' ' ' < $process/cmdline) != *raftmft[.]worker* ]] || echo ${process##*/}
-                               done 2> /dev/null""", user).split())
+                               done 2> /dev/null""",
+                user,
+            ).split()
+        )
 
 
 @contextmanager
@@ -118,8 +142,11 @@ def entered(directory: Path, executable: Path) -> Iterator[Root]:
     with open(directory / "etc/passwd", "a") as accounts:
         accounts.write(f"user:x:{USER}:{USER}::{HOMES[USER]}:/bin/sh\n")
     shutil.copy(executable, directory / "usr/local/bin/raftmft")
-    with subprocess.Popen(["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-ec",
-                           FIRST_PROCESS, directory], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as holder:
+    with subprocess.Popen(
+        ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-ec", FIRST_PROCESS, directory],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+    ) as holder:
         try:
             assert holder.stdout and holder.stdout.readline() == b"ready\n"
             yield Root(directory, int(Path(f"/proc/{holder.pid}/task/{holder.pid}/children").read_text()))
@@ -155,12 +182,22 @@ def upload(clients: Clients) -> None:
 
 def check_libraries(root: Root, user: int) -> None:
     """The node and its workers use the bundled libraries, also if the host has its own OpenSSL or SQLite."""
-    maps = run(*root.enter, "bash", "-c", 'cd "$0"; for pid; do cat proc/$pid/maps; done', root.directory,
-               root.run("cat node.pid", user).strip(), *root.workers(user))
+    maps = run(
+        *root.enter,
+        "bash",
+        "-c",
+        'cd "$0"; for pid; do cat proc/$pid/maps; done',
+        root.directory,
+        root.run("cat node.pid", user).strip(),
+        *root.workers(user),
+    )
     libraries = {path.removeprefix(str(root.directory)) for path in re.findall(r" (/\S+\.so\S*)", maps)}
     assert any(path.startswith(BUILDS[user]) for path in libraries), libraries
-    foreign = [path for path in libraries
-               if not path.startswith(BUILDS[user]) and not HOST_LIBRARIES.fullmatch(Path(path).name)]
+    foreign = [
+        path
+        for path in libraries
+        if not path.startswith(BUILDS[user]) and not HOST_LIBRARIES.fullmatch(Path(path).name)
+    ]
     assert not foreign, foreign
 
 

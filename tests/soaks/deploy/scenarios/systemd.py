@@ -35,21 +35,36 @@ cat > "/var/lib/raftmft-command/$RAFTMFT_EVENT_NAME"
 
 
 def roots(work: Work) -> dict[str, Path]:
-    return {"a": work.debian_root("bookworm", *PACKAGES, "python3-venv"), "b": work.debian_root("bullseye", *PACKAGES),
-            "c": work.debian_root("trixie", *PACKAGES)}
+    return {
+        "a": work.debian_root("bookworm", *PACKAGES, "python3-venv"),
+        "b": work.debian_root("bullseye", *PACKAGES),
+        "c": work.debian_root("trixie", *PACKAGES),
+    }
 
 
 def pip_release(work: Work) -> Path:
     """Returns a checkout of PIP_RELEASE. Its directory `wheels` has the locked libraries for Debian 12."""
+
     def create(checkout: Path) -> None:
         checkout.mkdir()
         run("git", "-C", CHECKOUT, "archive", "-o", checkout / "source.tar", PIP_RELEASE)
         run("tar", "-xf", "source.tar", cwd=checkout)
         for groups in ("build", "base,queues,traces"):
             (checkout / "locked.txt").write_text(
-                run(sys.executable, "scripts/dependencies/lockfile.py", groups, cwd=checkout))
-            run(sys.executable, "-m", "pip", "download", "--no-deps", "--python-version=3.11", "--dest=wheels",
-                "--requirement=locked.txt", cwd=checkout, timeout_s=BUILD_LIMIT_S)
+                run(sys.executable, "scripts/dependencies/lockfile.py", groups, cwd=checkout)
+            )
+            run(
+                sys.executable,
+                "-m",
+                "pip",
+                "download",
+                "--no-deps",
+                "--python-version=3.11",
+                "--dest=wheels",
+                "--requirement=locked.txt",
+                cwd=checkout,
+                timeout_s=BUILD_LIMIT_S,
+            )
 
     return work.cached("pip-release", (PIP_RELEASE,), create)
 
@@ -71,8 +86,9 @@ def follow(host: Host, script: str) -> str:
     """Runs a block of the manual. A `raftmft status` at its end may report a degraded cluster."""
     done = host.attempt(script, 900)
     is_degraded = done.returncode == DEGRADED and script.splitlines()[-1].startswith("raftmft status")
-    assert done.returncode == 0 or is_degraded, (f"on {host.name}: exit code {done.returncode}\n{script}\n"
-                                                 f"{done.stdout}{done.stderr}")
+    assert done.returncode == 0 or is_degraded, (
+        f"on {host.name}: exit code {done.returncode}\n{script}\n{done.stdout}{done.stderr}"
+    )
     return done.stdout
 
 
@@ -103,13 +119,16 @@ class Site:
         self.work, self.roots = work, roots(work)
         self.backups = work.scratch("backups")
         self.backups.chmod(0o755)
-        self.hosts = [hosts.add(name, number, root, f"--bind={self.backups}:{BACKUP_MOUNT}")
-                      for number, (name, root) in enumerate(self.roots.items(), 1)]
+        self.hosts = [
+            hosts.add(name, number, root, f"--bind={self.backups}:{BACKUP_MOUNT}")
+            for number, (name, root) in enumerate(self.roots.items(), 1)
+        ]
         self.a, self.b, self.c = self.hosts
         for host in self.hosts:
             self._configure(host)
-        self.clients = Clients(work.scratch("clients"), lambda: [(host.address, 2222) for host in self.hosts],
-                               hosts.client_prefix())
+        self.clients = Clients(
+            work.scratch("clients"), lambda: [(host.address, 2222) for host in self.hosts], hosts.client_prefix()
+        )
 
     def _configure(self, host: Host) -> None:
         host.profile = block(INSTALL, "every host")
@@ -149,8 +168,11 @@ class Site:
         def is_healthy(host: Host) -> bool:
             document = status(host)
             members = [(member["name"], member["state"]) for member in document.get("members", ())]
-            return (sorted(members) == [(name, "alive") for name in self.roots] and document["verdict"] == "ok"
-                    and not document["under_replicated"])
+            return (
+                sorted(members) == [(name, "alive") for name in self.roots]
+                and document["verdict"] == "ok"
+                and not document["under_replicated"]
+            )
 
         for host in self.hosts:
             until(f"a healthy cluster on {host.name}", lambda host=host: is_healthy(host), HEALED_WITHIN_S)
@@ -218,8 +240,10 @@ def hang(site: Site) -> None:
 
 def lose_disk(site: Site) -> None:
     site.replace_disk(site.b)
-    until("b to be declared dead", lambda: any(
-        (member["name"], member["state"]) == ("b", "dead") for member in status(site.a).get("members", ())))
+    until(
+        "b to be declared dead",
+        lambda: any((member["name"], member["state"]) == ("b", "dead") for member in status(site.a).get("members", ())),
+    )
     site.give_token(site.a, site.b, "b.token")
     follow(site.b, block(RECOVER, "the empty host"))
     assert site.b.succeeds("systemctl is-enabled raftmft"), "the replaced member would not start after a reboot"
@@ -282,9 +306,18 @@ def actions(site: Site) -> None:
           --do 'command run=/usr/local/bin/import'""")
     (source := site.clients.folder / "orders.csv").write_text("article,amount\n7,12\n")
     site.sftp(f"put {source}")
-    result = until("the command's output", lambda: next((
-        (host, file) for host in site.hosts for file in host.root.glob("var/lib/raftmft-command/orders.*")
-        if file.read_text() == source.read_text()), None))
+    result = until(
+        "the command's output",
+        lambda: next(
+            (
+                (host, file)
+                for host in site.hosts
+                for file in host.root.glob("var/lib/raftmft-command/orders.*")
+                if file.read_text() == source.read_text()
+            ),
+            None,
+        ),
+    )
     host, file = result
     assert file.stat().st_uid == int(host.run("id -u raftmft-command"))
 
@@ -330,8 +363,19 @@ def restore(site: Site) -> None:
     follow(b, block(RECOVER, "the restored cluster"))
 
 
-STEPS = (create_cluster, upgrade_from_pip, kill, hang, lose_disk, upgrade_and_roll_back, scheduled_drill, reboot,
-         actions, recover_quorum, restore)
+STEPS = (
+    create_cluster,
+    upgrade_from_pip,
+    kill,
+    hang,
+    lose_disk,
+    upgrade_and_roll_back,
+    scheduled_drill,
+    reboot,
+    actions,
+    recover_quorum,
+    restore,
+)
 
 
 @scenario("systemd", prepare=prepare)
@@ -346,7 +390,9 @@ def lifecycle(work: Work) -> None:
                 step(site)
                 site.wait_healthy()
                 site.clients.wait_progress()
-                print(f"{step.__name__}: {time.monotonic() - began:.0f} s, {site.clients.compare()} files compared",
-                      flush=True)
+                print(
+                    f"{step.__name__}: {time.monotonic() - began:.0f} s, {site.clients.compare()} files compared",
+                    flush=True,
+                )
         finally:
             site.clients.stop()

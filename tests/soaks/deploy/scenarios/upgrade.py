@@ -9,6 +9,7 @@ from tests.soaks.deploy.registry import scenario
 @scenario("compose", "kubernetes", order=30)
 def upgrade_and_rollback(cluster: Deployment) -> None:
     """All members run a new image, and then the previous one again. No transfer fails."""
+
     def revisions() -> set[int]:
         return {cluster.running_revision(member) for member in range(MEMBERS)}
 

@@ -41,16 +41,24 @@ def _check_listings(ledger: Ledger, files: Files, findings: Findings) -> None:
                 visible_since.setdefault((account, name_of(name)), file.began)
     for listing in ledger.all(Listing):
         for name in listing.names:
-            is_visible = any(visible_since.get((listing.account, one), listing.ended) < listing.ended
-                             for one in (name, unnumbered(name)))
+            is_visible = any(
+                visible_since.get((listing.account, one), listing.ended) < listing.ended
+                for one in (name, unnumbered(name))
+            )
             findings.expect("listed names", is_visible, f"{listing} showed {name}")
 
 
 def _check_revocations(ledger: Ledger, findings: Findings) -> None:
     for revocation in ledger.all(Revocation):
-        requests = [one for one in ledger.all(Request) if one.account == revocation.account
-                    and revocation.began < one.began and one.ended < revocation.ended]
+        requests = [
+            one
+            for one in ledger.all(Request)
+            if one.account == revocation.account and revocation.began < one.began and one.ended < revocation.ended
+        ]
         findings.expect("revocations", requests, f"{revocation.account} made no request while it was revoked")
         for request in requests:
-            findings.expect("requests of revoked users", request.outcome != ACKNOWLEDGED,
-                            f"{request} succeeded although the user was revoked")
+            findings.expect(
+                "requests of revoked users",
+                request.outcome != ACKNOWLEDGED,
+                f"{request} succeeded although the user was revoked",
+            )

@@ -13,8 +13,15 @@ from tests.soaks.site.checks.files import NEVER, File, Files, name_of, unnumbere
 from tests.soaks.site.checks.findings import Findings, grouped
 from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, Arrival, Deletion, Ledger, Listing, Read
 
-REQUIRED = ("contents", "deliveries to servers", "deliveries to users", "archive copies", "reported failures",
-            "ordered arrivals", "markers")
+REQUIRED = (
+    "contents",
+    "deliveries to servers",
+    "deliveries to users",
+    "archive copies",
+    "reported failures",
+    "ordered arrivals",
+    "markers",
+)
 SERVERS = ("bank", "retailer")
 OVERWRITTEN = ("lists/payees.csv",)
 """At these remote paths, not even the retry of a failed event may put an older file after a newer one."""
@@ -32,8 +39,11 @@ def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
 def _failed_actions(files: Files, evidence: Evidence) -> Counter[str]:
     """How often the event of each file, or of its batch, was reported as failed."""
     published = {one["index"]: files.digest_in(one) for one in evidence.audit if one["kind"] == "publish"}
-    failures = Counter(published.get(ActionStep.parse(one["target"]).cause) for one in evidence.audit
-                       if one["kind"] == "action" and one["outcome"].startswith("failed"))
+    failures = Counter(
+        published.get(ActionStep.parse(one["target"]).cause)
+        for one in evidence.audit
+        if one["kind"] == "action" and one["outcome"].startswith("failed")
+    )
     for file in files.all:
         batch = (*file.upload.announces, file.upload.digest)
         count = sum(failures[digest] for digest in batch)
@@ -48,15 +58,15 @@ class _Deliveries:
         self.expect = findings.expect
         self.arrivals = grouped(ledger.all(Arrival), lambda one: one.digest)
         self.reads = grouped((one for one in ledger.all(Read) if one.outcome == ACKNOWLEDGED), lambda one: one.digest)
-        self.deletions = grouped((one for one in ledger.all(Deletion) if one.outcome != REFUSED),
-                                 lambda one: one.path)
+        self.deletions = grouped((one for one in ledger.all(Deletion) if one.outcome != REFUSED), lambda one: one.path)
         self.versions = grouped(files.all, lambda file: (file.upload.account, file.upload.path))
         self.locations = grouped(evidence.files, evidence.files.get)
         self.kept = grouped(evidence.kept, files.digest_in)
         self.transfers = grouped((row for row in evidence.transfers if row["kind"] == "upload"), files.digest_in)
         self.failures = _failed_actions(files, evidence)
-        self.listings = grouped((one for one in ledger.all(Listing) if one.outcome == ACKNOWLEDGED),
-                                lambda one: (one.account, one.path))
+        self.listings = grouped(
+            (one for one in ledger.all(Listing) if one.outcome == ACKNOWLEDGED), lambda one: (one.account, one.path)
+        )
 
     def check_contents(self) -> None:
         for seen in (self.arrivals, self.reads, self.locations):
@@ -89,8 +99,11 @@ class _Deliveries:
             return
         # An AS2 partner recognizes a repetition by its Message-ID. Retrying a failed event may send its file again.
         count = len({one.message_id or one for one in arrivals})
-        self.expect("deliveries to servers", count <= file.max_publications + self.failures[file.upload.digest],
-                    f"{file} has reached {server} {count} times")
+        self.expect(
+            "deliveries to servers",
+            count <= file.max_publications + self.failures[file.upload.digest],
+            f"{file} has reached {server} {count} times",
+        )
         if path in OVERWRITTEN:
             corrected = min((self._arrived(one.upload.digest) for one in self._successors(file)), default=NEVER)
             self.expect("overwriting pushes", arrivals[-1].began < corrected, f"{file} has replaced its correction")
@@ -98,8 +111,12 @@ class _Deliveries:
     def _check_pickup(self, file: File, digest: str, account: str, path: str) -> None:
         name = file.contents[digest]
         reads = [one for one in self.reads[digest] if one.account == account]
-        waiting = [where for where in self.locations[digest] if not where.startswith((ARCHIVE, ERRORS, QUARANTINE))
-                   and name in (name_of(where), unnumbered(name_of(where)))]
+        waiting = [
+            where
+            for where in self.locations[digest]
+            if not where.startswith((ARCHIVE, ERRORS, QUARANTINE))
+            and name in (name_of(where), unnumbered(name_of(where)))
+        ]
         keeps_name = not file.upload.entries and file.upload.protocol not in ("pull", "as2")  # others get numbers
         is_replaced = keeps_name and self._successors(file)
         paths = {one.path for one in reads} | ({path} if keeps_name else set())
@@ -116,8 +133,9 @@ class _Deliveries:
 
         Without this, tomorrow's file of the same name would hide the loss of today's.
         """
-        replaced = min((one.acknowledged for one in self._successors(file) if one.began > file.upload.ended),
-                       default=NEVER)
+        replaced = min(
+            (one.acknowledged for one in self._successors(file) if one.began > file.upload.ended), default=NEVER
+        )
         deleted = min((one.began for one in self.deletions[path] if one.ended > file.began), default=NEVER)
         for read in self.reads[file.upload.digest]:
             if (read.account, read.path) == (account, path):
@@ -133,23 +151,34 @@ class _Deliveries:
         else:  # the administrator has retried the failed events of good files, so only a correction can stop one
             is_corrected = any(self.arrivals[one.upload.digest] for one in self._successors(file))
             is_reported = "superseded" in states and is_corrected
-        self.expect("reported failures", is_reported and self._exists(file.upload.digest),
-                    f"{file} {problem}, and {'no longer exists' if is_reported else f'is reported as {states}'}")
+        self.expect(
+            "reported failures",
+            is_reported and self._exists(file.upload.digest),
+            f"{file} {problem}, and {'no longer exists' if is_reported else f'is reported as {states}'}",
+        )
 
     def check_order(self) -> None:
-        delivered = sorted((file for file in self.files.all if self._arrived(file.upload.digest) < NEVER),
-                           key=lambda file: self._arrived(file.upload.digest))
+        delivered = sorted(
+            (file for file in self.files.all if self._arrived(file.upload.digest) < NEVER),
+            key=lambda file: self._arrived(file.upload.digest),
+        )
         newest: dict[str, File] = {}
         for file in delivered:
             upload = file.upload
             if upload.announces:
-                self.expect("markers", max(map(self._arrived, upload.announces)) < self._arrived(upload.digest),
-                            f"{file} has arrived before the files that it announces")
+                self.expect(
+                    "markers",
+                    max(map(self._arrived, upload.announces)) < self._arrived(upload.digest),
+                    f"{file} has arrived before the files that it announces",
+                )
             if upload.sequence:
                 ahead = newest.get(upload.sequence, file)
                 # A failed event does not block later ones.
-                self.expect("ordered arrivals", ahead.began < file.acknowledged or self.failures[upload.digest],
-                            f"{file} arrived after {ahead}")
+                self.expect(
+                    "ordered arrivals",
+                    ahead.began < file.acknowledged or self.failures[upload.digest],
+                    f"{file} arrived after {ahead}",
+                )
                 newest[upload.sequence] = max(ahead, file, key=lambda one: one.began)
 
     def _arrived(self, digest: str) -> float:
@@ -159,5 +188,8 @@ class _Deliveries:
         return bool(self.locations[digest] or self.kept[digest])
 
     def _successors(self, file: File) -> list[File]:
-        return [one for one in self.versions[file.upload.account, file.upload.path]
-                if one.began > file.began and one.may_be_published]
+        return [
+            one
+            for one in self.versions[file.upload.account, file.upload.path]
+            if one.began > file.began and one.may_be_published
+        ]

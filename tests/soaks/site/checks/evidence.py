@@ -76,11 +76,13 @@ def collect(hosts: Hosts, folder: Path) -> Evidence:
     (folder / f"checkpoint-{number}.json").write_bytes(hosts.admin("audit", "checkpoint").stdout)
     export.unlink(missing_ok=True)
     hosts.admin("audit", "export", "--file", str(export))
-    evidence.audit = [record for record in map(json.loads, export.read_text().splitlines())
-                      if record["user"] not in HARNESS_USERS]
+    evidence.audit = [
+        record for record in map(json.loads, export.read_text().splitlines()) if record["user"] not in HARNESS_USERS
+    ]
     for checkpoint in folder.glob("checkpoint-*.json"):
-        done = hosts.admin("audit", "verify", "--file", str(export), "--checkpoint", str(checkpoint), "--key", str(key),
-                           check=False)
+        done = hosts.admin(
+            "audit", "verify", "--file", str(export), "--checkpoint", str(checkpoint), "--key", str(key), check=False
+        )
         error = f"exit status {done.returncode}: {done.stderr.decode()}" if done.returncode else ""
         evidence.verifications[f"the audit log against {checkpoint.name}"] = error
     return evidence
@@ -94,8 +96,11 @@ def _download(hosts: Hosts, shared: list[str], folder: Path) -> dict[str, str]:
     with tempfile.TemporaryDirectory(dir=folder) as copy:
         batch = "".join(f"get -R /{name} {copy}/\n" for name in shared)
         hosts.sftp(hosts.working()[0], batch, user=AUDITOR, timeout_s=LIMIT_S)
-        files = {f"/:{file.relative_to(copy)}": digest_of(file.read_bytes())
-                 for file in Path(copy).rglob("*") if file.is_file()}
+        files = {
+            f"/:{file.relative_to(copy)}": digest_of(file.read_bytes())
+            for file in Path(copy).rglob("*")
+            if file.is_file()
+        }
     api.call("DELETE", f"/api/v1/users/{AUDITOR}")
     return files
 
@@ -134,7 +139,7 @@ def _sample(transfers: list[Row]) -> Iterator[Row]:
     successful = (row for row in transfers if row["result"] == "ok")
     kinds = grouped(successful, lambda row: (row["user"], row["kind"], row["protocol"], not row["digest"]))
     for rows in kinds.values():
-        yield from rows[::1 + len(rows) // RECEIPTS_PER_KIND]
+        yield from rows[:: 1 + len(rows) // RECEIPTS_PER_KIND]
 
 
 def _receipt(api: Client, transfer: str, key: str) -> Row:

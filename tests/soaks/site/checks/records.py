@@ -15,8 +15,16 @@ from tests.soaks.site.checks.files import Files, unnumbered
 from tests.soaks.site.checks.findings import Findings, grouped
 from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, UNKNOWN, Arrival, Deletion, Ledger, Read, Request, Upload
 
-REQUIRED = ("listed uploads", "audited uploads", "listed downloads", "audited opens", "audited deletions",
-            "delivery states", "receipts", "verifications")
+REQUIRED = (
+    "listed uploads",
+    "audited uploads",
+    "listed downloads",
+    "audited opens",
+    "audited deletions",
+    "delivery states",
+    "receipts",
+    "verifications",
+)
 RECEIPT_FIELDS = ("id", "kind", "user", "path", "protocol")
 
 
@@ -26,8 +34,13 @@ def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
     _check_uploads(ledger, files, evidence.transfers, audit["publish"], findings)
     _check_failed_uploads(ledger, evidence.transfers, findings)
     _check_downloads(ledger, files, evidence.transfers, audit, findings)
-    _reconcile(findings, "audited deletions", ledger.all(Deletion), lambda one: (one.user, one.path),
-               [(one["user"], one["path"]) for one in audit["remove"]])
+    _reconcile(
+        findings,
+        "audited deletions",
+        ledger.all(Deletion),
+        lambda one: (one.user, one.path),
+        [(one["user"], one["path"]) for one in audit["remove"]],
+    )
     _check_delivery_states(ledger, files, evidence.transfers, findings)
     _check_receipts(files, evidence, findings)
     for what, error in evidence.verifications.items():
@@ -38,53 +51,96 @@ def _is_of_client(record: Row) -> bool:
     return bool(record["session"]) and not (record["user"] or "").startswith("rule:")
 
 
-def _reconcile(findings: Findings, subject: str, requests: Sequence[Request], key: Callable[..., Hashable],
-               recorded: Iterable[Hashable]) -> None:
+def _reconcile(
+    findings: Findings,
+    subject: str,
+    requests: Sequence[Request],
+    key: Callable[..., Hashable],
+    recorded: Iterable[Hashable],
+) -> None:
     by_key, counts = grouped(requests, key), Counter(recorded)
     for one in dict.fromkeys((*by_key, *counts)):
         outcomes = Counter(request.outcome for request in by_key[one])
         least, most = outcomes[ACKNOWLEDGED], outcomes[ACKNOWLEDGED] + outcomes[UNKNOWN]
         if any(request.protocol == "as2" for request in by_key[one]):  # a repeated message is not stored again
             least, most = min(least, 1), min(most, 1)
-        findings.expect(subject, least <= counts[one] <= most,
-                        f"there are {counts[one]} {subject} of {one}, but the client saw {dict(outcomes)}")
+        findings.expect(
+            subject,
+            least <= counts[one] <= most,
+            f"there are {counts[one]} {subject} of {one}, but the client saw {dict(outcomes)}",
+        )
 
 
-def _check_uploads(ledger: Ledger, files: Files, transfers: list[Row], published: list[Row],
-                   findings: Findings) -> None:
+def _check_uploads(
+    ledger: Ledger, files: Files, transfers: list[Row], published: list[Row], findings: Findings
+) -> None:
     uploads = ledger.all(Upload)
-    _reconcile(findings, "audited uploads", uploads,
-               lambda one: (one.user, one.temporary_path or one.path, one.size, one.digest),
-               [(one["user"], unnumbered(one["path"]), one["size"], files.digest_in(one)) for one in published])
+    _reconcile(
+        findings,
+        "audited uploads",
+        uploads,
+        lambda one: (one.user, one.temporary_path or one.path, one.size, one.digest),
+        [(one["user"], unnumbered(one["path"]), one["size"], files.digest_in(one)) for one in published],
+    )
     # An upload keeps its temporary name if the client was interrupted before the rename.
     final = {(one.temporary_path, one.digest): one.path for one in uploads if one.outcome == UNKNOWN}
-    _reconcile(findings, "listed uploads", uploads,
-               lambda one: (one.user, one.protocol, one.path, one.size, one.digest),
-               [(row["user"], row["protocol"], final.get((row["path"], files.digest_in(row)), unnumbered(row["path"])),
-                 row["size"], files.digest_in(row))
-                for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")])
+    _reconcile(
+        findings,
+        "listed uploads",
+        uploads,
+        lambda one: (one.user, one.protocol, one.path, one.size, one.digest),
+        [
+            (
+                row["user"],
+                row["protocol"],
+                final.get((row["path"], files.digest_in(row)), unnumbered(row["path"])),
+                row["size"],
+                files.digest_in(row),
+            )
+            for row in transfers
+            if (row["kind"], row["result"]) == ("upload", "ok")
+        ],
+    )
 
 
 def _check_failed_uploads(ledger: Ledger, transfers: list[Row], findings: Findings) -> None:
     """The record of a failure may be lost with its node, but none may be invented. Pull jobs repeat unobserved."""
-    seen = Counter((one.user, path) for one in ledger.all(Upload) if one.outcome != ACKNOWLEDGED
-                   for path in (one.path, one.temporary_path))
-    listed = Counter((row["user"], unnumbered(row["path"])) for row in transfers if row["kind"] == "upload"
-                     and row["result"] != "ok" and row["path"] and row["protocol"] != "pull")
+    seen = Counter(
+        (one.user, path)
+        for one in ledger.all(Upload)
+        if one.outcome != ACKNOWLEDGED
+        for path in (one.path, one.temporary_path)
+    )
+    listed = Counter(
+        (row["user"], unnumbered(row["path"]))
+        for row in transfers
+        if row["kind"] == "upload" and row["result"] != "ok" and row["path"] and row["protocol"] != "pull"
+    )
     for key, count in listed.items():
-        findings.expect("failed uploads", count <= seen[key],
-                        f"there are {count} failed uploads of {key}, but the client saw {seen[key]}")
+        findings.expect(
+            "failed uploads",
+            count <= seen[key],
+            f"there are {count} failed uploads of {key}, but the client saw {seen[key]}",
+        )
 
 
-def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]],
-                     findings: Findings) -> None:
+def _check_downloads(
+    ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]], findings: Findings
+) -> None:
     reads = ledger.all(Read)
-    _reconcile(findings, "audited opens", reads, lambda one: (one.user, normpath(one.path)),
-               [(one["user"], one["path"]) for one in audit["open"] if one["outcome"] != "ok, to write"])
-    rows = grouped((row for row in transfers if row["kind"] == "download"),
-                   lambda row: (row["user"], row["protocol"], row["path"]))
-    requests = grouped((one for one in reads if one.outcome != REFUSED),
-                       lambda one: (one.user, one.protocol, normpath(one.path)))
+    _reconcile(
+        findings,
+        "audited opens",
+        reads,
+        lambda one: (one.user, normpath(one.path)),
+        [(one["user"], one["path"]) for one in audit["open"] if one["outcome"] != "ok, to write"],
+    )
+    rows = grouped(
+        (row for row in transfers if row["kind"] == "download"), lambda row: (row["user"], row["protocol"], row["path"])
+    )
+    requests = grouped(
+        (one for one in reads if one.outcome != REFUSED), lambda one: (one.user, one.protocol, normpath(one.path))
+    )
     for key in dict.fromkeys((*requests, *rows)):
         received = Counter(one.digest for one in requests[key] if one.outcome == ACKNOWLEDGED)
         listed = Counter(files.digest_in(row) for row in rows[key] if row["result"] == "ok")
@@ -92,8 +148,11 @@ def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: 
         interrupted = sum(row["reason"] == "connection lost" for row in rows[key])
         unknown = len(requests[key]) - received.total()
         missing, surplus = received - listed, listed - received
-        findings.expect("listed downloads", missing.total() <= interrupted and surplus.total() <= unknown,
-                        f"the downloads of {key} lack {list(missing)}, and wrongly include {list(surplus)}")
+        findings.expect(
+            "listed downloads",
+            missing.total() <= interrupted and surplus.total() <= unknown,
+            f"the downloads of {key} lack {list(missing)}, and wrongly include {list(surplus)}",
+        )
 
 
 def _check_delivery_states(ledger: Ledger, files: Files, transfers: list[Row], findings: Findings) -> None:
@@ -102,14 +161,20 @@ def _check_delivery_states(ledger: Ledger, files: Files, transfers: list[Row], f
     for file in files.all:
         rows, has_arrived = uploads[file.upload.digest], file.upload.digest in arrived
         for row in rows:
-            findings.expect("owners of transfers", row["account"] in (ledger.user_of(file.upload.account), None),
-                            f"{file} is attributed to {row['account']}")
+            findings.expect(
+                "owners of transfers",
+                row["account"] in (ledger.user_of(file.upload.account), None),
+                f"{file} is attributed to {row['account']}",
+            )
         if any(receiver in SERVERS for receiver, _ in file.upload.destinations):
             states = {row["delivery"] for row in rows}
             # A push that was complete but not confirmed is reported as failed or superseded.
             agrees = states & {"done", "failed", "superseded"} if has_arrived else "done" not in states
-            findings.expect("delivery states", agrees,
-                            f"{file} has {'' if has_arrived else 'not '}arrived, but is reported as {states}")
+            findings.expect(
+                "delivery states",
+                agrees,
+                f"{file} has {'' if has_arrived else 'not '}arrived, but is reported as {states}",
+            )
 
 
 def _check_receipts(files: Files, evidence: Evidence, findings: Findings) -> None:
@@ -117,6 +182,9 @@ def _check_receipts(files: Files, evidence: Evidence, findings: Findings) -> Non
     for row in evidence.transfers:
         if receipt := evidence.receipts.get(row["id"]):
             file = files.by_digest.get(files.digest_in(row))
-            agrees = (all(receipt.get(name) == row[name] for name in (*RECEIPT_FIELDS, "size"))
-                      and file and files.digest_in(receipt) == files.digest_in(row))
+            agrees = (
+                all(receipt.get(name) == row[name] for name in (*RECEIPT_FIELDS, "size"))
+                and file
+                and files.digest_in(receipt) == files.digest_in(row)
+            )
             findings.expect("receipts", agrees, f"the receipt of {row} states {receipt}")

@@ -6,7 +6,8 @@ from pathlib import Path
 
 BLOCK_BYTES = 1_000_000
 HOST, PORT, URL, NAME, PASSWORD, LOCAL, REMOTE, RESUME = (
-    os.environ[name] for name in ("HOST", "PORT", "URL", "NAME", "PASSWORD", "LOCAL", "REMOTE", "RESUME"))
+    os.environ[name] for name in ("HOST", "PORT", "URL", "NAME", "PASSWORD", "LOCAL", "REMOTE", "RESUME")
+)
 
 
 def _paramiko():
@@ -44,8 +45,10 @@ def _asyncssh(verb, *paths):
     import asyncssh
 
     async def transfer():
-        async with (asyncssh.connect(HOST, int(PORT), username=NAME, password=PASSWORD, known_hosts=None) as connection,
-                    connection.start_sftp_client() as sftp):
+        async with (
+            asyncssh.connect(HOST, int(PORT), username=NAME, password=PASSWORD, known_hosts=None) as connection,
+            connection.start_sftp_client() as sftp,
+        ):
             await getattr(sftp, verb)(*paths)
 
     asyncio.run(transfer())

@@ -13,8 +13,9 @@ def with_aioftp(env):
     import aioftp
 
     async def upload():
-        async with aioftp.Client.context(env["HOST"], int(env["PORT"]), env["NAME"], env["PASSWORD"],
-                                         upgrade_to_tls=True) as client:
+        async with aioftp.Client.context(
+            env["HOST"], int(env["PORT"]), env["NAME"], env["PASSWORD"], upgrade_to_tls=True
+        ) as client:
             if env["RESUME"] and await client.exists(env["REMOTE"]):
                 stored = int((await client.stat(env["REMOTE"]))["size"])
                 async with client.upload_stream(env["REMOTE"], offset=stored) as stream:
@@ -33,8 +34,9 @@ def with_fsspec(env):
         url = env["URL"].replace("//", "//{NAME}:{PASSWORD}@".format_map(env))
         fsspec.filesystem("https").put_file(env["LOCAL"], url, method="put")
     else:
-        fsspec.filesystem("ftp", host=env["HOST"], port=int(env["PORT"]), username=env["NAME"],
-                          password=env["PASSWORD"], tls=True).put(env["LOCAL"], env["REMOTE"])
+        fsspec.filesystem(
+            "ftp", host=env["HOST"], port=int(env["PORT"]), username=env["NAME"], password=env["PASSWORD"], tls=True
+        ).put(env["LOCAL"], env["REMOTE"])
 
 
 def with_smart_open(env):

@@ -9,11 +9,19 @@ from typing import NamedTuple
 
 NL = "\x85"
 """EBCDIC's line end, the byte 0x15."""
-_OFFERED = re.compile(r"ascii|utf-8|utf-(16|32)(-[bl]e)?|(iso8859-|cp|gb)\d+|(mac|koi8)-\w+|gbk|big5|shift_jis|euc_jp|"
-                      r"euc_kr|tis-620")
+_OFFERED = re.compile(
+    r"ascii|utf-8|utf-(16|32)(-[bl]e)?|(iso8859-|cp|gb)\d+|(mac|koi8)-\w+|gbk|big5|shift_jis|euc_jp|"
+    r"euc_kr|tis-620"
+)
 _NUMBERED = re.compile(r"(?:ebcdic|ibm|cp|ccsid|windows|win)*0*(\d{2,5})")
-_ALIASES = {"cp1208": "utf-8", "cp65001": "utf-8", "cp923": "latin9", "ucs2": "utf-16", "ucs2le": "utf-16-le",
-            "ucs2be": "utf-16-be"}
+_ALIASES = {
+    "cp1208": "utf-8",
+    "cp65001": "utf-8",
+    "cp923": "latin9",
+    "ucs2": "utf-16",
+    "ucs2le": "utf-16-le",
+    "ucs2be": "utf-16-be",
+}
 
 
 class Charset(NamedTuple):
@@ -57,6 +65,11 @@ def _ebcdic(name: str, page: codecs.CodecInfo) -> Charset:
     characters[0x15], characters[0x25] = NL, "\n"
     table = "".join(characters)
     inverse = codecs.charmap_build(table)
-    return Charset(name, codecs.CodecInfo(lambda text, errors="strict": codecs.charmap_encode(text, errors, inverse),
-                                          lambda data, errors="strict": codecs.charmap_decode(data, errors, table)),
-                   is_ebcdic=True)
+    return Charset(
+        name,
+        codecs.CodecInfo(
+            lambda text, errors="strict": codecs.charmap_encode(text, errors, inverse),
+            lambda data, errors="strict": codecs.charmap_decode(data, errors, table),
+        ),
+        is_ebcdic=True,
+    )

@@ -31,9 +31,12 @@ def check(template: str) -> None:
 
 def warnings(template: str) -> list[str]:
     """Returns a line for each literal text that looks like a formatted date."""
-    return [f"'{clipped(text, 64)}' is not replaced, because a date needs a valid format and a time zone, like "
-            f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}"
-            for text in map(str.strip, _INTENDED.findall(template)) if not re.fullmatch(PATTERN, text)]
+    return [
+        f"'{clipped(text, 64)}' is not replaced, because a date needs a valid format and a time zone, like "
+        f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}"
+        for text in map(str.strip, _INTENDED.findall(template))
+        if not re.fullmatch(PATTERN, text)
+    ]
 
 
 def formatted(placeholder: str, time: str) -> str:

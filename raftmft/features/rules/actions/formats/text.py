@@ -14,8 +14,13 @@ from raftmft.node.egress.errors import Failed
 NEWLINES = {"keep": "", "lf": "\n", "crlf": "\r\n", "cr": "\r", "nl": NL}
 MAX_RECORD_CHARS = 32_760
 _MAX_STEP_BYTES, _MAX_PADDED_CHARS, _MAX_CHARACTER_BYTES = 64 << 10, 4 << 20, 4
-_BOMS = {codecs.BOM_UTF32_LE: "utf-32-le", codecs.BOM_UTF32_BE: "utf-32-be", codecs.BOM_UTF8: "utf-8",
-         codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+_BOMS = {
+    codecs.BOM_UTF32_LE: "utf-32-le",
+    codecs.BOM_UTF32_BE: "utf-32-be",
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
 _MARKS = "\u0300-\u036f\u0653-\u0655\u1160-\u11ff\u3099\u309a"  # accents, and the parts of Arabic, Hangul and kana
 _DECOMPOSED, _MAX_LETTER_CHARS = re.compile(f"[^{_MARKS}][{_MARKS}]{{1,3}}"), 4
 _LAST_LETTER = re.compile(rf"[^\r\n{_MARKS}][{_MARKS}]*\Z")
@@ -28,8 +33,9 @@ class TextConverter:
     own. Callers pass at most `step_bytes` at a time, which bounds the output and the time for which the GIL is held.
     """
 
-    def __init__(self, source: Charset | None, target: Charset | None, newline: str, source_record: int,
-                 target_record: int) -> None:
+    def __init__(
+        self, source: Charset | None, target: Charset | None, newline: str, source_record: int, target_record: int
+    ) -> None:
         self._is_declared, self._keeps_charset = source is not None, not (source or target)
         default = cast(Charset, charset_of("latin-1" if self._keeps_charset else "utf-8"))
         self._source, self._target = source or default, target or default
@@ -57,15 +63,18 @@ class TextConverter:
         self._decoded = text
         self._check(text := self._composed(text))
         if is_invalid:
-            raise self._error(text, f"the byte 0x{data[used]:02X} is not valid {self._source.name}; set from= to the "
-                                    "file's character set")
+            raise self._error(
+                text,
+                f"the byte 0x{data[used]:02X} is not valid {self._source.name}; set from= to the file's character set",
+            )
         result = self._with_line_ends(text)
         self._line, self._column = self._position_after(text)
         self._offset, self._undecoded = self._offset + used, data[used:]
         if is_last and self._column:
             if self._source_record:
-                raise self._error("", f"the last record has fewer than {self._source_record} characters; check "
-                                      "from_record=")
+                raise self._error(
+                    "", f"the last record has fewer than {self._source_record} characters; check from_record="
+                )
             result += " " * (self._target_record - self._column)
         return self._target.codec.encode(bom + result)[0]
 
@@ -74,8 +83,9 @@ class TextConverter:
         self._has_begun = True
         if bom := next(filter(self._undecoded.startswith, _BOMS), b""):
             if self._is_declared and not _BOMS[bom].startswith(self._source.name):
-                raise self._error("", f"the byte order mark is that of {_BOMS[bom]}, not of {self._source.name}; "
-                                      "change from=")
+                raise self._error(
+                    "", f"the byte order mark is that of {_BOMS[bom]}, not of {self._source.name}; change from="
+                )
             self._source = cast(Charset, charset_of(f"{_BOMS[bom]}-bom"))
             self._target = self._source if self._keeps_charset else self._target
             self._is_declared, self._offset, self._undecoded = True, len(bom), self._undecoded[len(bom) :]
@@ -95,6 +105,7 @@ class TextConverter:
 
     def _composed(self, text: str) -> str:
         """Joins letters and their separate accents, as macOS writes them, unless the target has them separately."""
+
         def composed(letter: re.Match[str]) -> str:
             try:
                 self._target.codec.encode(letter[0])
@@ -112,21 +123,33 @@ class TextConverter:
         try:
             self._target.codec.encode(marked)
         except UnicodeEncodeError as error:
-            faults.append((error.start, f"{self._target.name} has no character U+{ord(text[error.start]):04X}; "
-                                        "correct the file, or change charset="))
+            faults.append(
+                (
+                    error.start,
+                    f"{self._target.name} has no character U+{ord(text[error.start]):04X}; "
+                    "correct the file, or change charset=",
+                )
+            )
         if not self._is_declared and "\0" in text:
-            faults.append((text.index("\0"), "the file has a null byte, so it is binary or UTF-16; if it is text, set "
-                                             "from="))
+            faults.append(
+                (text.index("\0"), "the file has a null byte, so it is binary or UTF-16; if it is text, set from=")
+            )
         if self._source_record:
             if "\n" in marked:
-                faults.append((marked.index("\n"), "the record contains a line end; if the file has lines, omit "
-                                                   "from_record="))
+                faults.append(
+                    (marked.index("\n"), "the record contains a line end; if the file has lines, omit from_record=")
+                )
         elif self._target_record:
             start = -self._column
             for line in (" " * self._column + marked).split("\n"):
                 if len(line) > self._target_record:
-                    faults.append((start + self._target_record, f"the line has more than {self._target_record} "
-                                                                "characters; correct the file, or raise record="))
+                    faults.append(
+                        (
+                            start + self._target_record,
+                            f"the line has more than {self._target_record} "
+                            "characters; correct the file, or raise record=",
+                        )
+                    )
                     break
                 start += len(line) + 1
         if faults:
@@ -158,5 +181,8 @@ class TextConverter:
         text = self._decoded
         length = bisect(range(len(text)), len(before), key=lambda last: len(self._composed(text[: last + 1])))
         offset = self._offset + len(self._source.codec.encode(text[:length])[0])
-        return Failed(f"{'record' if self._source_record else 'line'} {line + 1}, column {column + 1} (byte offset "
-                      f"{offset}): {cause}", final=True)
+        return Failed(
+            f"{'record' if self._source_record else 'line'} {line + 1}, column {column + 1} (byte offset "
+            f"{offset}): {cause}",
+            final=True,
+        )

@@ -18,18 +18,30 @@ from tests.support.rules.action_world import job
 FACTS = {**job().facts, "time": "2026-12-31T23:30:05.000Z"}
 
 
-@pytest.mark.parametrize(("name", "path"), [
-    (b"a.tar.GZ", "GZ/x.GZ"), (b"README", "_/x"), (b".profile", "_/x"), (b"a.", "_/x"),
-    (b"a.{{user}}", "{{user}}/x.{{user}}")])
+@pytest.mark.parametrize(
+    ("name", "path"),
+    [
+        (b"a.tar.GZ", "GZ/x.GZ"),
+        (b"README", "_/x"),
+        (b".profile", "_/x"),
+        (b"a.", "_/x"),
+        (b"a.{{user}}", "{{user}}/x.{{user}}"),
+    ],
+)
 def test_any_extension_gives_a_sensible_path(name, path):
     assert target_of("{{ext}}/x.{{ ext }}", job(name).facts) == f"/acme/{path}"
     assert remote_path("{{ext}}/x.{{ ext }}", job(name).facts) == path.encode()
 
 
-@pytest.mark.parametrize(("template", "text"), [
-    ("{{date@europe/berlin}} {{date}}", "2027-01-01 "), ("{{time@Asia/Kolkata}}", "2027-01-01T05:00:05.000+05:30"),
-    ("{{ date:%a, %d %b %y %H:%M:%S %z@America/New_York }}", "Thu, 31 Dec 26 18:30:05 -0500"),
-    ("{{time:%G-W%V-%u.%j@Etc/GMT-1}}", "2026-W53-5.001")])
+@pytest.mark.parametrize(
+    ("template", "text"),
+    [
+        ("{{date@europe/berlin}} {{date}}", "2027-01-01 "),
+        ("{{time@Asia/Kolkata}}", "2027-01-01T05:00:05.000+05:30"),
+        ("{{ date:%a, %d %b %y %H:%M:%S %z@America/New_York }}", "Thu, 31 Dec 26 18:30:05 -0500"),
+        ("{{time:%G-W%V-%u.%j@Etc/GMT-1}}", "2026-W53-5.001"),
+    ],
+)
 def test_the_time_of_the_event_is_formatted(template, text):
     Action("move", {"to": template}).check()
     assert fill(template, FACTS, str) == text
@@ -63,7 +75,8 @@ def test_an_unknown_zone_is_refused():
 def test_the_default_body_keeps_its_keys():
     assert " ".join(json.loads(bodies.body(bodies.OPTIONS, FACTS))) == (
         "event key rule time date index user address member folder path file name stem before size digest detail "
-        "protocol sent_name")
+        "protocol sent_name"
+    )
 
 
 @pytest.mark.parametrize("name", ["ext", "date@UTC", "error", "count"])

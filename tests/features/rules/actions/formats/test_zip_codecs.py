@@ -13,19 +13,32 @@ from tests.support.rules.archives import seven_zip, unpacked
 
 pytestmark = pytest.mark.slow
 _RANDOM = random.Random(1).randbytes(CHUNK_SIZE + 7)
-FILES = {"distant": _RANDOM[:50_000] * 3, "hex": _RANDOM.hex().encode(), "zeros": bytes(2 * CHUNK_SIZE), "one": b"1",
-         "empty": b""}
+FILES = {
+    "distant": _RANDOM[:50_000] * 3,
+    "hex": _RANDOM.hex().encode(),
+    "zeros": bytes(2 * CHUNK_SIZE),
+    "one": b"1",
+    "empty": b"",
+}
 
 
-@pytest.mark.parametrize("options", ["-mm=Deflate64", "-mm=Deflate64 -mem=AES256 -psesame", "-mem=AES192 -psesame",
-                                     "-mm=Copy -mem=AES128 -psesame"])
+@pytest.mark.parametrize(
+    "options",
+    ["-mm=Deflate64", "-mm=Deflate64 -mem=AES256 -psesame", "-mem=AES192 -psesame", "-mm=Copy -mem=AES128 -psesame"],
+)
 async def test_archives_created_by_7_zip_are_read(options):
     assert await unpacked(seven_zip(FILES, options), password="sesame\r\n" * ("-p" in options)) == FILES
 
 
-@pytest.mark.parametrize(("options", "password", "cause"), [
-    ("-mem=AES256 -psesame", "", "set password="), ("-mem=AES256 -psesame", "other", "wrong"),
-    ("-mem=ZipCrypto -psesame", "sesame", "ZipCrypto"), ("", "sesame", "is not encrypted")])
+@pytest.mark.parametrize(
+    ("options", "password", "cause"),
+    [
+        ("-mem=AES256 -psesame", "", "set password="),
+        ("-mem=AES256 -psesame", "other", "wrong"),
+        ("-mem=ZipCrypto -psesame", "sesame", "ZipCrypto"),
+        ("", "sesame", "is not encrypted"),
+    ],
+)
 async def test_a_password_must_match_the_archive(options, password, cause):
     with pytest.raises(BadArchive, match=cause):
         await unpacked(seven_zip({"a": b"data"}, options), password=password)
